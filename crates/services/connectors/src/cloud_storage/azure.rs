@@ -29,8 +29,8 @@ pub(crate) const SINK: Plugin = Plugin {
     aliases: &[],
     version: env!("CARGO_PKG_VERSION"),
     keys: SINK_KEYS,
-    connector: || Box::new(ObjectSink(Backend::new(SINK_KEYS, by_account))),
-    tasks: Tasks::Sink(|| Box::new(ObjectSinkTask::new(Backend::new(SINK_KEYS, by_account)))),
+    connector: || Box::new(ObjectSink(Backend::new(SINK_KEYS, open_with_account))),
+    tasks: Tasks::Sink(|| Box::new(ObjectSinkTask::new(Backend::new(SINK_KEYS, open_with_account)))),
 };
 
 pub(crate) const SOURCE: Plugin = Plugin {
@@ -38,8 +38,8 @@ pub(crate) const SOURCE: Plugin = Plugin {
     aliases: &[],
     version: env!("CARGO_PKG_VERSION"),
     keys: SOURCE_KEYS,
-    connector: || Box::new(ObjectSource(Backend::new(SOURCE_KEYS, by_account))),
-    tasks: Tasks::Source(|| Box::new(ObjectSourceTask::new(Backend::new(SOURCE_KEYS, by_account)))),
+    connector: || Box::new(ObjectSource(Backend::new(SOURCE_KEYS, open_with_account))),
+    tasks: Tasks::Source(|| Box::new(ObjectSourceTask::new(Backend::new(SOURCE_KEYS, open_with_account)))),
 };
 
 pub(crate) const TEMPLATE_SINK: Plugin = Plugin {
@@ -47,22 +47,26 @@ pub(crate) const TEMPLATE_SINK: Plugin = Plugin {
     aliases: &[],
     version: env!("CARGO_PKG_VERSION"),
     keys: TEMPLATE_KEYS,
-    connector: || Box::new(TemplateSink(Backend::new(TEMPLATE_KEYS, by_connection))),
-    tasks: Tasks::Sink(|| Box::new(TemplateSinkTask::new(Backend::new(TEMPLATE_KEYS, by_connection)))),
+    connector: || Box::new(TemplateSink(Backend::new(TEMPLATE_KEYS, open_with_connection_string))),
+    tasks: Tasks::Sink(|| {
+        Box::new(TemplateSinkTask::new(Backend::new(TEMPLATE_KEYS, open_with_connection_string)))
+    }),
 };
 
-fn by_account(config: &Config) -> Result<Store> {
+fn open_with_account(config: &Config) -> Result<Store> {
     let mut azure = Azure::default();
     azure.account = setting(config, "azblob.account.name");
     azure.key = setting(config, "azblob.account.key").map(Password::new);
     azure.endpoint = setting(config, "store.url");
+
     if azure.endpoint.is_some() && azure.key.is_none() {
         return Err(Error::config("store.url would receive the worker's token: set azblob.account.key"));
     }
+
     open(azure, config.string("azblob.container.name"))
 }
 
-fn by_connection(config: &Config) -> Result<Store> {
+fn open_with_connection_string(config: &Config) -> Result<Store> {
     let mut azure = Azure::default();
     azure.connection_string = Some(Password::new(config.string("azure.storage.connection.string")));
     open(azure, config.string("azure.storage.container.name"))

@@ -60,6 +60,7 @@ fn open(config: &Config) -> Result<Store> {
     gcs.credentials_path = setting(config, "gcs.credentials.path");
     gcs.uses_default_credentials =
         setting(config, "gcs.credentials.default").map(|_| config.boolean("gcs.credentials.default"));
+
     gcs.credentials_path.iter().try_for_each(path_policy::check)?;
     let has_key = gcs.credentials_json.is_some() || gcs.credentials_path.is_some();
     if gcs.endpoint.is_some() && !has_key && gcs.uses_default_credentials != Some(false) {
@@ -67,6 +68,7 @@ fn open(config: &Config) -> Result<Store> {
             "gcs.endpoint would receive the worker's token: set a key, or gcs.credentials.default=false",
         ));
     }
+
     let builder = service_runtime::object_stores::gcs(&gcs).map_err(unusable)?;
     Ok(Store::Objects(Box::new(builder.with_retry(retries()).build().map_err(unusable)?)))
 }

@@ -4,7 +4,8 @@
 //! store ─ list ─► object_selection.rs ─ download ─► reader.rs ─► topic
 //! ```
 //! Invariant: an offset counts the records of one version of one object. An object is read again from its start if its
-//! content changes. A new version alone does not prove that: Azure also gives one to new metadata.
+//! content changes. A new version alone does not prove a change, because Azure also makes a new version when only the
+//! metadata changes.
 
 mod object_selection;
 mod reader;
@@ -68,11 +69,13 @@ pub(crate) const PLUGIN: Plugin = Plugin {
     tasks: Tasks::Source(|| Box::new(ObjectSourceTask::new(S3))),
 };
 
-/// A poll ends after about this many bytes, or after skipping this many records that an earlier task has sent.
+/// A poll ends after about this many bytes.
 const BATCH_BYTES: usize = 16 << 20;
+/// A poll ends after reading this many records, even if it only skipped records that an earlier task has sent.
 const SKIP_RECORDS: usize = 20_000;
 /// The default of `retention.ms`.
 const RETENTION_MS: i64 = 7 * 86_400_000;
+/// The field of a source offset that holds the digest of the object's content.
 const DIGEST: &str = "ottla.sha256";
 
 pub(super) struct ObjectSource(pub(super) Backend);
@@ -109,6 +112,7 @@ impl ObjectSourceTask {
     }
 }
 
+/// The state of a task that has been started.
 struct Running {
     context: SourceTaskContext,
     warnings: Warnings,
@@ -120,17 +124,21 @@ struct Running {
     batch: usize,
     skips_errors: bool,
     listed_at: Option<Instant>,
+    /// The objects of the last listing that remain to be read, in order.
     queue: VecDeque<Routed>,
-    open: Option<Open>,
-    /// The offset of each object that has been read, because it is stored later.
+    open: Option<OpenObject>,
+    /// The final offset of each object that this task has read. The worker stores offsets later, so `context` may not
+    /// have them yet.
     finished: HashMap<String, OffsetMap>,
 }
 
-struct Open {
+/// The object whose records are being read.
+struct OpenObject {
     object: Routed,
     reader: Reader,
+    /// The number of records that have been read from the object, including the skipped ones.
     read: u64,
-    /// The records that were sent before the object was opened.
+    /// The number of records that were sent before the object was opened. These are skipped.
     sent: u64,
 }
 
@@ -153,34 +161,37 @@ fn offset(object: &Routed, digest: Option<&str>, records: u64, is_finished: bool
 
 impl Running {
     /// Returns the offset of an object, if it is for this version or this content.
-    fn stored(&self, object: &Routed, digest: Option<&str>) -> Option<OffsetMap> {
+    fn stored_offset(&self, object: &Routed, digest: Option<&str>) -> Option<OffsetMap> {
         let offset = self
             .finished
             .get(&object.name)
             .cloned()
             .or_else(|| self.context.offset(&source_partition(object)))?;
-        let has = |name: &str, value: &str| offset.get(name).is_some_and(|own| own == value);
+        let has = |name: &str, value: &str| offset.get(name).is_some_and(|field| field == value);
         // An object that was deleted after it was read has no version to compare.
         let is_deleted = object.missing == Some(Missing::Values);
         (is_deleted || has("version", &object.version) || digest.is_some_and(|digest| has(DIGEST, digest)))
             .then_some(offset)
     }
 
+    /// Refills the queue with the objects that are not finished, or waits briefly if no listing is due.
     async fn list(&mut self) -> Result<()> {
         if let Some(left) = self.listed_at.and_then(|time| self.interval.checked_sub(time.elapsed())) {
             tokio::time::sleep(left.min(Duration::from_secs(1))).await;
             return Ok(());
         }
+
         let mut objects =
             self.routes.route(self.store.list(self.routes.directory()).await?, self.listed_at.is_none());
         objects.retain(|object| {
-            self.stored(object, None).is_none_or(|offset| offset.get("finished") != Some(&true.into()))
+            self.stored_offset(object, None).is_none_or(|offset| offset.get("finished") != Some(&true.into()))
         });
+
         (self.queue, self.listed_at) = (objects.into(), Some(Instant::now()));
         Ok(())
     }
 
-    /// After a retriable error, the object stays first in the queue.
+    /// Downloads an object and makes it the open one. After a retriable error, the object stays first in the queue.
     async fn open(&mut self, object: Routed) -> Result<()> {
         match Reader::open(&self.store, &object, self.format, &self.separator).await {
             Err(error) if error.is_retriable() => {
@@ -193,7 +204,7 @@ impl Running {
                     "{} was deleted or changed after it was listed; the next listing decides",
                     object.name
                 );
-                // The later objects of its partition must not overtake it.
+                // The later objects of the same partition must not overtake this object.
                 if object.partition.is_some() {
                     self.queue
                         .retain(|later| (&later.topic, later.partition) != (&object.topic, object.partition));
@@ -204,15 +215,16 @@ impl Running {
                     self.accept_disorder(&object)?;
                 }
                 let sent = self
-                    .stored(&object, Some(&reader.digest))
+                    .stored_offset(&object, Some(&reader.digest))
                     .and_then(|offset| offset.get("offset")?.as_u64())
                     .unwrap_or(0);
-                self.open = Some(Open { object, reader, read: 0, sent });
+                self.open = Some(OpenObject { object, reader, read: 0, sent });
             }
         }
         Ok(())
     }
 
+    /// Fails, or only warns if `behavior.on.error` allows, for an object whose records would be imported out of order.
     fn accept_disorder(&self, object: &Routed) -> Result<()> {
         let problem = format!("the records of {} alternate with those in another directory", object.name);
         if !self.skips_errors {
@@ -232,8 +244,12 @@ impl Running {
         }
     }
 
-    fn read(&mut self, mut open: Open) -> Result<Vec<SourceRecord>> {
-        let (partition, mut records, mut bytes) = (source_partition(&open.object), Vec::new(), 0);
+    /// Reads the next batch of records. The object stays open unless its end was reached or it was skipped.
+    fn read(&mut self, mut open: OpenObject) -> Result<Vec<SourceRecord>> {
+        let partition = source_partition(&open.object);
+        let mut records = Vec::new();
+        let mut bytes = 0;
+
         for _ in 0..SKIP_RECORDS {
             let record = match open.reader.next(&open.object) {
                 Ok(Some(record)) => record,
@@ -256,16 +272,12 @@ impl Running {
                     break;
                 }
                 Err(error) => {
-                    return self
-                        .skip(
-                            &open.object,
-                            Some(&open.reader.digest),
-                            open.read,
-                            error.within(format!("record {}", open.read + 1)),
-                        )
-                        .map(|()| records);
+                    let error = error.within(format!("record {}", open.read + 1));
+                    self.skip(&open.object, Some(&open.reader.digest), open.read, error)?;
+                    return Ok(records);
                 }
             };
+
             if open.read == 0 {
                 self.warn_of_age(&record.topic, record.timestamp);
             }
@@ -275,14 +287,17 @@ impl Running {
                 let source_offset = Some(offset(&open.object, Some(&open.reader.digest), open.read, false));
                 records.push(SourceRecord { record, source_partition: partition.clone(), source_offset });
             }
+
             if records.len() >= self.batch || bytes > BATCH_BYTES {
                 break;
             }
         }
+
         self.open = Some(open);
         Ok(records)
     }
 
+    /// Marks an object as finished in its offset, so that later listings leave it out.
     fn finish(&mut self, object: &Routed, digest: Option<&str>, records: u64) {
         let offset = offset(object, digest, records, true);
         self.context.advance(source_partition(object), offset.clone());

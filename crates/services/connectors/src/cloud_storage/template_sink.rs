@@ -74,10 +74,11 @@ pub(super) struct TemplateBuffer {
     layout: Layout,
     records_max: usize,
     avro: Option<Arc<AvroEncoder>>,
-    /// The objects that are not stored yet, by their partition and their name without the start offset. The last of each is open.
+    /// The objects that are not stored yet, grouped by their partition and by their name without the start offset.
+    /// Only the last object of a group still takes records.
     groups: IndexMap<(TopicPartition, String), Vec<Object>>,
     bytes: usize,
-    /// The origin of each topic after transforms.
+    /// For each topic name after transforms, the topic that the records were consumed from.
     origins: HashMap<Arc<str>, Arc<str>>,
 }
 
@@ -93,6 +94,7 @@ fn memory_bytes(objects: &[Object]) -> usize {
     objects.iter().map(|object| object.name.len() + object.body.memory_bytes()).sum()
 }
 
+/// A record that has been encoded, but not yet appended to an object.
 pub(super) struct Prepared {
     time: i64,
     /// The object's name without the start offset.
@@ -117,6 +119,7 @@ impl Buffer for TemplateBuffer {
         let connector = config.originals();
         let config = &config::parse(backend, connector)?;
         let store = (backend.open)(config)?;
+
         let buffer = Self {
             template: Template::of(config, connector)?,
             layout: Layout::of(config)?,
@@ -129,6 +132,7 @@ impl Buffer for TemplateBuffer {
             bytes: 0,
             origins: HashMap::new(),
         };
+
         if buffer.template.is_ambiguous {
             warnings.warn(
                 "file.name.template",
@@ -151,7 +155,8 @@ impl Buffer for TemplateBuffer {
         if is_full { vec![()] } else { Vec::new() }
     }
 
-    /// Offsets of different topics would give different objects the same name.
+    /// Refuses a second source topic for one target topic, because equal offsets would give different objects the same
+    /// name.
     fn admit(&mut self, record: &SinkRecord) -> Result<bool> {
         let (topic, origin) = (&record.record.topic, &record.origin.topic);
         let known = self.origins.entry(topic.clone()).or_insert_with(|| origin.clone());
@@ -173,9 +178,12 @@ impl Buffer for TemplateBuffer {
     fn append(&mut self, record: &SinkRecord, prepared: Prepared) -> Result<Option<()>> {
         let Prepared { time, group, entry } = prepared;
         let objects = self.groups.entry((record.origin.clone(), group)).or_default();
+
+        // An object that is named by key holds only the last record of that key.
         if self.template.is_by_key() {
             self.bytes -= memory_bytes(&std::mem::take(objects));
         }
+
         if objects
             .last()
             .is_none_or(|Object { body, .. }| body.len() >= self.records_max || !body.fits(&entry))
@@ -185,6 +193,7 @@ impl Buffer for TemplateBuffer {
             let topic = record.record.topic.clone();
             objects.push(Object { name, topic, offsets: Vec::new(), body: Body::default() });
         }
+
         let Object { body, offsets, .. } = objects.last_mut().expect("there is an open object");
         offsets.push(record.offset);
         self.bytes -= body.memory_bytes();
@@ -193,9 +202,10 @@ impl Buffer for TemplateBuffer {
         Ok(None)
     }
 
-    /// A group is forgotten once it is stored, so a retry continues with the others.
+    /// Stores all buffered objects. A group is forgotten once it is stored, so a retry continues with the other
+    /// groups.
     async fn store(&mut self, destination: &mut Destination, _all: ()) -> Result<()> {
-        // The object of a key is meant to be replaced, from whichever topic.
+        // An object that is named by key is meant to be replaced, whichever topic the new record comes from.
         let checks_origin = !self.template.is_by_key() || self.template.is_ambiguous;
         while let Some(((partition, _), objects)) = self.groups.last() {
             for Object { name, topic, offsets, body } in objects {
@@ -210,7 +220,7 @@ impl Buffer for TemplateBuffer {
         Ok(())
     }
 
-    /// After a failure, the worker delivers the uncommitted records again.
+    /// Empties the buffer even if storing fails, because the worker then delivers the uncommitted records again.
     async fn flush(&mut self, destination: &mut Destination) -> Result<()> {
         let stored = self.store(destination, ()).await;
         self.groups = IndexMap::new();

@@ -42,8 +42,8 @@ struct FileSink;
 impl Connector for FileSink {
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
         // Lines of several tasks would interleave in one file, unless each partition has its own.
-        let own = config.string("file").contains("${partition}");
-        Ok(vec![config.originals().clone(); if own { tasks_max } else { 1 }])
+        let has_file_per_partition = config.string("file").contains("${partition}");
+        Ok(vec![config.originals().clone(); if has_file_per_partition { tasks_max } else { 1 }])
     }
 
     /// The connector manages no offsets externally.
@@ -60,7 +60,7 @@ struct FileSinkTask {
     files: HashMap<String, (File, Vec<u8>)>,
 }
 
-/// The maximum number of open files. Others are reopened on demand.
+/// The maximum number of open files. At this limit all files are closed, and reopened on demand.
 const FILES_MAX: usize = 200;
 
 fn failed(what: &str, name: &str, error: &std::io::Error) -> Error {
@@ -79,7 +79,8 @@ fn open(name: &str) -> Result<File> {
     }
     let opened = OpenOptions::new().create(true).read(true).append(true).open(name);
     let mut file = opened.map_err(|error| failed("open", name, &error))?;
-    let mut ends = || -> std::io::Result<bool> {
+
+    let mut ends_with_line_break = || -> std::io::Result<bool> {
         let mut last = [0];
         let length = file.seek(SeekFrom::End(0))?;
         if length > 0 {
@@ -88,8 +89,8 @@ fn open(name: &str) -> Result<File> {
         }
         Ok(length == 0 || last == *b"\n")
     };
-    let whole = ends().map_err(|error| failed("read", name, &error))?;
-    if !whole {
+    let is_complete = ends_with_line_break().map_err(|error| failed("read", name, &error))?;
+    if !is_complete {
         file.write_all(b"\n").map_err(|error| failed("write to", name, &error))?;
     }
     Ok(file)
@@ -118,9 +119,11 @@ impl SinkTask for FileSinkTask {
         for (name, (file, _)) in self.files.extract_if(|name, (file, _)| !has_name(file.metadata(), name)) {
             file.sync_data().map_err(|error| failed("flush", &name, &error))?;
         }
+
         for (_, lines) in self.files.values_mut() {
             lines.clear();
         }
+
         for record in records {
             // A topic name must not add path segments.
             let topic = record.origin.topic.replace(['/', '\\'], "_");
@@ -135,12 +138,14 @@ impl SinkTask for FileSinkTask {
                 }
                 self.files.insert(name.clone(), (open(&name)?, Vec::new()));
             }
+
             let (_, lines) = self.files.get_mut(&name).expect("it was just opened");
             let value = &record.record.value.value;
             let text = if self.json { crate::common::json::text(value) } else { value.to_string() };
             lines.extend_from_slice(text.as_bytes());
             lines.push(b'\n');
         }
+
         self.write()
     }
 

@@ -3,8 +3,9 @@
 //! ```text
 //! tail.rs: file and position ─► record_splitter.rs: any encoding ─► rows.rs: a line, a CSV row or a JSON value
 //! ```
-//! Invariant: a file is identified by its device and inode, not its name, so a renamed file is read to its
-//! end and never twice. Its offset says that it is followed, even before it can be read, so a later task notices if it is gone.
+//! Invariant: a file is identified by its device and inode, not its name, so a renamed file is read to its end and
+//! never twice. A file's offset is stored as soon as the file is followed, even before anything is read, so that a
+//! later task notices if the file is gone.
 
 mod record_splitter;
 mod rotation;
@@ -113,7 +114,7 @@ impl Connector for FileSource {
 struct FileSourceTask {
     context: SourceTaskContext,
     /// The configured path, its directory, and the pattern of its file names.
-    wanted: Option<(String, std::path::PathBuf, Regex)>,
+    configured_path: Option<(String, std::path::PathBuf, Regex)>,
     /// When the directory was last listed.
     listed: Option<Instant>,
     topic: Arc<str>,
@@ -128,7 +129,8 @@ struct FileSourceTask {
     next: usize,
 }
 
-/// This many files stay open, so that they can be finished after a deletion. Others are opened for each read.
+/// This many files stay open, so that they can be read to their end after a deletion. Further files are opened for
+/// each read.
 const OPEN_MAX: usize = 64;
 
 /// How long `poll` waits for files to appear or to grow.
@@ -147,7 +149,8 @@ impl SourceTask for FileSourceTask {
             .parent()
             .filter(|folder| !folder.as_os_str().is_empty())
             .unwrap_or(std::path::Path::new("."));
-        self.wanted = Some((config.string("file").to_owned(), folder.to_owned(), pattern));
+
+        self.configured_path = Some((config.string("file").to_owned(), folder.to_owned(), pattern));
         self.topic = config.string("topic").into();
         self.format = Some(Format::of(config)?);
         self.batch = config.size("batch.size");
@@ -159,16 +162,23 @@ impl SourceTask for FileSourceTask {
 
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
         if self.listed.is_none_or(|at| at.elapsed() >= WAIT) {
-            self.look_around()?;
-            // The offsets of a poll that fails are not stored.
-            if self.tails.iter_mut().take(OPEN_MAX).any(|tail| !tail.is_on_record && tail.open().is_err()) {
+            self.scan_directory()?;
+            // The offsets of a poll that fails are not stored. So if a new file cannot be opened, this poll only
+            // stores that the file is followed, and the next poll fails.
+            if self
+                .tails
+                .iter_mut()
+                .take(OPEN_MAX)
+                .any(|tail| !tail.is_stored_as_followed && tail.open().is_err())
+            {
                 self.store_followed_files();
                 return Ok(Vec::new());
             }
         }
+
         // Finish renamed files first: they are older than the file that now has their name.
         let (count, first) = (self.tails.len(), self.next);
-        let leaving: Vec<_> = (0..count).filter(|index| self.tails[*index].is_leaving()).collect();
+        let leaving: Vec<_> = (0..count).filter(|index| self.tails[*index].is_rotated_and_unread()).collect();
         for index in leaving.into_iter().chain((0..count).map(|turn| (first + turn) % count)) {
             self.next = index + 1;
             let records = self.read(index)?;
@@ -177,6 +187,7 @@ impl SourceTask for FileSourceTask {
                 return Ok(records);
             }
         }
+
         self.store_followed_files();
         tokio::time::sleep(WAIT).await;
         Ok(Vec::new())
@@ -185,17 +196,19 @@ impl SourceTask for FileSourceTask {
 
 impl FileSourceTask {
     /// Starts tailing new files, and drops those that are gone and fully read.
-    fn look_around(&mut self) -> Result<()> {
-        let (Some((wanted, folder, pattern)), Some(format)) = (&self.wanted, &self.format) else {
+    fn scan_directory(&mut self) -> Result<()> {
+        let (Some((configured_path, folder, pattern)), Some(format)) = (&self.configured_path, &self.format)
+        else {
             return Ok(());
         };
-        for tail in self.tails.extract_if(.., |tail| tail.is_over()) {
+        for tail in self.tails.extract_if(.., |tail| tail.is_finished()) {
             self.finished.push((tail.partition.clone(), tail.offset()));
             if let Some(path) = tail.lost_path() {
                 self.warnings
                     .lost("removed files", format_args!("{} was not read to its end", path.display()));
             }
         }
+
         let entries = match std::fs::read_dir(folder) {
             Ok(entries) => entries,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -207,6 +220,7 @@ impl FileSourceTask {
             }
             Err(error) => return Err(Error::fatal(format!("cannot read {}: {error}", folder.display()))),
         };
+
         // The first listing considers every name, because a file may have been rotated while the task was
         // down.
         let is_first = self.listed.is_none();
@@ -214,56 +228,61 @@ impl FileSourceTask {
         for entry in entries.flatten() {
             let named = entry.file_name().to_str().is_some_and(|name| pattern.is_match(name));
             let is_relevant = named || is_first || self.tails.len() > OPEN_MAX;
-            let Some(metadata) = is_relevant
-                .then(|| std::fs::metadata(entry.path()).ok())
-                .flatten()
-                .filter(std::fs::Metadata::is_file)
+            if !is_relevant {
+                continue;
+            }
+            let Some(metadata) = std::fs::metadata(entry.path()).ok().filter(std::fs::Metadata::is_file)
             else {
                 continue;
             };
+
+            // Of several links to one file, a matching name wins.
             let number = tail::number(&metadata);
             if named || !found.contains_key(&number) {
                 found.insert(number, (entry.path(), metadata, named));
             }
         }
+
         for tail in &mut self.tails {
             match found.remove(&tail.number) {
-                Some((path, metadata, named)) => tail.look(Some((&path, &metadata)), named),
-                None => tail.look(None, false),
+                Some((path, metadata, named)) => tail.update_from_listing(Some((&path, &metadata)), named),
+                None => tail.update_from_listing(None, false),
             }
         }
+
         let mut new: Vec<_> = found.into_values().filter(|(_, _, named)| *named || is_first).collect();
         new.sort_by_cached_key(|(path, metadata, _)| (metadata.modified().ok(), path.clone()));
-        let begun = rotation::begin_all(wanted, &new, &self.context, format)?;
-        self.tails.extend(begun.tails);
+        let started = rotation::begin_all(configured_path, &new, &self.context, format)?;
+        self.tails.extend(started.tails);
         if is_first {
-            self.finished = self.check_followed_files(wanted, &begun.continued);
+            self.finished = self.check_followed_files(configured_path, &started.continued);
         }
-        // The files of a pattern come and go.
-        let is_missing = self.tails.is_empty() && !wanted.contains('*');
+
+        // A pattern may match no file for a while, so only a fixed name is reported as missing.
+        let is_missing = self.tails.is_empty() && !configured_path.contains('*');
         self.warnings.set_input_problem(
             InputProblem::Awaited,
-            is_missing.then(|| format!("the file {wanted} does not exist")),
+            is_missing.then(|| format!("the file {configured_path} does not exist")),
         );
         self.listed = Some(Instant::now());
         Ok(())
     }
 
-    /// Warns of the files that an earlier task was following, and whose offsets fit no file now. Returns the offsets of all those
-    /// files as they are once they are no longer followed.
+    /// Warns of the files that an earlier task was following, and whose offsets fit no file now. Returns the offsets
+    /// of all files that the earlier task followed, without the mark that they are followed.
     fn check_followed_files(
         &self,
-        wanted: &str,
+        configured_path: &str,
         continued: &[OffsetMap],
     ) -> Vec<(Arc<OffsetMap>, OffsetMap)> {
         let continued = BTreeSet::from_iter(continued.iter().map(tail::number_in));
         let mut finished = Vec::new();
         for (partition, mut offset) in self.context.all_offsets() {
-            let is_own = partition.get(tail::FILE).is_some_and(|file| file == wanted);
+            let is_own = partition.get(tail::FILE).is_some_and(|file| file == configured_path);
             let Some(path) = offset.remove(tail::FOLLOWING).filter(|_| is_own) else { continue };
             if !continued.contains(&tail::number_in(&partition)) {
                 self.warnings.warn(
-                    wanted,
+                    configured_path,
                     format_args!(
                         "the file that was {path} has been removed, compressed, overwritten or made unreadable while the task was down, so any \
                          later lines in it are missing"
@@ -278,7 +297,7 @@ impl FileSourceTask {
     /// Stores which files are followed, as far as the offsets of records have not said so.
     fn store_followed_files(&mut self) {
         if !self.finished.is_empty() {
-            // Such a file is still followed, or a new one has its inode.
+            // A finished offset is not stored if its file is still followed, or if a new file has the same inode.
             let followed = BTreeSet::from_iter(self.tails.iter().map(|tail| &*tail.number));
             for (partition, offset) in self.finished.drain(..) {
                 if !followed.contains(tail::number_in(&partition)) {
@@ -286,13 +305,13 @@ impl FileSourceTask {
                 }
             }
         }
-        for tail in self.tails.iter_mut().filter(|tail| !tail.is_on_record) {
-            tail.is_on_record = true;
+        for tail in self.tails.iter_mut().filter(|tail| !tail.is_stored_as_followed) {
+            tail.is_stored_as_followed = true;
             self.context.advance(tail.partition.clone(), tail.offset());
         }
     }
 
-    /// Returns `None` if the file has nothing new.
+    /// Reads a batch of records from one file. Returns `None` if the file has nothing new.
     fn read(&mut self, index: usize) -> Result<Option<Vec<SourceRecord>>> {
         let tail = &mut self.tails[index];
         let mut records = Vec::new();
@@ -317,12 +336,14 @@ impl FileSourceTask {
             }
             has_read = true;
         }
+
         if let Some(last) = records.last_mut() {
             last.source_offset = Some(tail.offset());
         } else if has_read {
             self.context.advance(tail.partition.clone(), tail.offset());
         }
-        tail.is_on_record |= has_read;
+        tail.is_stored_as_followed |= has_read;
+
         if index >= OPEN_MAX {
             tail.close();
         }

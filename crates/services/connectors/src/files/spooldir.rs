@@ -31,8 +31,9 @@ use directory::{Directory, SpoolFile};
 use file_readers::Items;
 use rows::Rows;
 
-/// A poll ends after about this many bytes, or after checking this many rows.
+/// A poll ends after about this many bytes.
 const BATCH_BYTES: usize = 16 << 20;
+/// A poll ends after this many rows, even if it only checked or skipped them.
 const CHECK_ROWS: usize = 20_000;
 /// How often the worker is asked to store the offsets of finished files.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
@@ -101,23 +102,24 @@ struct Running {
     context: SourceTaskContext,
     directory: Directory,
     queue: VecDeque<SpoolFile>,
-    open: Option<Open>,
+    open: Option<OpenFile>,
     /// Files that have been sent, with their numbers of rows, until their offsets are stored.
     finished: Vec<(SpoolFile, u64)>,
 }
 
-struct Open {
+struct OpenFile {
     file: SpoolFile,
     items: Items,
     rows: Rows,
-    /// Whether this is the first pass.
+    /// Whether this is the first pass, which only checks the rows.
     is_checking: bool,
+    /// The number of rows that this pass has read.
     read: u64,
-    /// The rows that an earlier task has sent.
+    /// The number of rows that an earlier task has sent. These are skipped.
     sent: u64,
 }
 
-impl Open {
+impl OpenFile {
     /// Returns the next rows, and whether the file has ended.
     fn next(
         &mut self,
@@ -127,7 +129,9 @@ impl Open {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for _ in 0..CHECK_ROWS {
             let Some(item) = self.items.next()? else { return Ok((records, true)) };
-            (self.read, bytes) = (self.read + 1, bytes + item.size());
+            self.read += 1;
+            bytes += item.size();
+
             let place = |error: Error| error.within(format!("{} {}", self.items.unit(), item.number));
             if self.is_checking {
                 match self.rows.check(&item, settings) {
@@ -143,17 +147,18 @@ impl Open {
                         ..record
                     }),
                     Err(error) => {
-                        let letter = ConnectRecord {
+                        let dead_letter = ConnectRecord {
                             headers,
                             ..ConnectRecord::new(
                                 settings.topic.clone(),
                                 SchemaAndValue::schemaless(item.text()),
                             )
                         };
-                        context.reject(letter, place(error).within(&self.file.name))?;
+                        context.reject(dead_letter, place(error).within(&self.file.name))?;
                     }
                 }
             }
+
             if records.len() >= settings.batch || bytes > BATCH_BYTES {
                 break;
             }
@@ -174,13 +179,14 @@ impl Running {
             self.finished.push((file.clone(), sent));
             return Ok(());
         }
+
         let items = Items::open(&file.path, &self.settings)?;
         let rows = Rows::new(items.columns(), &self.settings)?;
-        self.open = Some(Open { file: file.clone(), items, rows, is_checking: true, read: 0, sent });
+        self.open = Some(OpenFile { file: file.clone(), items, rows, is_checking: true, read: 0, sent });
         Ok(())
     }
 
-    fn read(&mut self, mut open: Open) -> Result<Vec<SourceRecord>> {
+    fn read(&mut self, mut open: OpenFile) -> Result<Vec<SourceRecord>> {
         let (records, has_ended) = open.next(&self.settings, &self.context)?;
         let source = |record| SourceRecord {
             record,
@@ -191,6 +197,7 @@ impl Running {
         if let Some(last) = records.last_mut() {
             last.source_offset = Some(open.file.offset(open.read, false));
         }
+
         if !has_ended {
             self.open = Some(open);
         } else if !open.file.is_unchanged() {
@@ -200,7 +207,7 @@ impl Running {
             );
         } else if open.is_checking {
             open.rows.finish_check(&self.settings)?;
-            self.open = Some(Open {
+            self.open = Some(OpenFile {
                 items: Items::open(&open.file.path, &self.settings)?,
                 is_checking: false,
                 read: 0,
@@ -212,21 +219,25 @@ impl Running {
         Ok(records)
     }
 
-    /// Moves a bad file aside. A configuration error keeps the worker from restarting the task.
+    /// Handles an error in a file: moves a bad file to `error.path`. If the task must halt, the result is a
+    /// configuration error, which keeps the worker from restarting the task.
     fn failed(&mut self, file: &SpoolFile, error: Error) -> Result<()> {
         let error = error.within(file.path.display());
+        // A file that is still being written is read again later.
         if !file.is_unchanged() {
             return Ok(());
         }
         if error.kind() != ErrorKind::Data || self.context.is_preview() {
             return Err(error);
         }
+
         let target = self.directory.move_to_errors(file)?;
         let message = if target == file.path {
             error.to_string()
         } else {
             format!("{error}. The file was moved to {}", target.display())
         };
+
         if self.settings.halts {
             return Err(Error::config(message));
         }
@@ -242,12 +253,8 @@ impl Running {
                 (file.clone(), self.open(&file).map(|()| Vec::new()))
             }
             None => {
-                tokio::time::sleep(if self.finished.is_empty() {
-                    self.settings.idle
-                } else {
-                    COMMIT_INTERVAL
-                })
-                .await;
+                let wait = if self.finished.is_empty() { self.settings.idle } else { COMMIT_INTERVAL };
+                tokio::time::sleep(wait).await;
                 self.queue = self.directory.scan()?;
                 self.report_finished(0);
                 return Ok(Vec::new());
@@ -256,7 +263,8 @@ impl Running {
         result.or_else(|error| self.failed(&file, error).map(|()| Vec::new()))
     }
 
-    /// The worker stores an offset at once only if all records before it are delivered, so it is reported until that happens.
+    /// Reports the final offsets of the finished files, from index `from` on. The worker stores an offset at once only
+    /// if all records before it are delivered, so the report is repeated until then.
     fn report_finished(&self, from: usize) {
         for (file, rows) in &self.finished[from..] {
             self.context.advance(file.partition.clone(), file.offset(*rows, true));
@@ -282,8 +290,10 @@ impl SourceTask for SpoolTask {
         let known = running.finished.len();
         let records = running.next().await?;
         running.report_finished(known);
+
         if running.open.is_some() {
-            // A file that was sent has been replaced, and its offset must not overwrite that of the new one.
+            // If the open file has replaced one that was sent, the old file's offset must not overwrite the new
+            // file's.
             let name = running.open.as_ref().map(|open| &open.file.name);
             running.finished.retain(|(file, _)| Some(&file.name) != name);
         }
@@ -294,6 +304,7 @@ impl SourceTask for SpoolTask {
         let Some(running) = self.running.as_mut().filter(|running| !running.context.is_preview()) else {
             return Ok(());
         };
+
         let is_stored = |(file, rows): &mut (SpoolFile, u64)| {
             offsets.iter().any(|(partition, offset)| {
                 *partition == file.partition && *offset == file.offset(*rows, true)

@@ -39,7 +39,7 @@ impl Connector for FileStreamSink {
 
 #[derive(Default)]
 struct FileStreamSinkTask {
-    /// The file, with its name for messages. `None` for standard output.
+    /// The file, with its name for messages, or `None` for standard output.
     file: Option<(String, File)>,
     lines: Vec<u8>,
 }
@@ -64,6 +64,7 @@ impl SinkTask for FileStreamSinkTask {
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         use std::io::Write;
+
         // What is written to a file that was deleted or rotated away would be lost.
         if let Some((name, file)) = self.file.as_ref().filter(|_| !records.is_empty())
             && !super::sink::has_name(file.metadata().await, name)
@@ -72,6 +73,7 @@ impl SinkTask for FileStreamSinkTask {
             self.flush(&SinkOffsets::new()).await?;
             self.file = Some(reopened);
         }
+
         self.lines.clear();
         for record in records {
             match record.record.value.value.as_str() {
@@ -82,6 +84,7 @@ impl SinkTask for FileStreamSinkTask {
             }
             self.lines.push(b'\n');
         }
+
         let written = match &mut self.file {
             Some((_, file)) => match file.write_all(&self.lines).await {
                 Ok(()) => file.flush().await,

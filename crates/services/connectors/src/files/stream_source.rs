@@ -32,7 +32,7 @@ pub(crate) const PLUGIN: Plugin = Plugin {
     tasks: Tasks::Source(|| Box::new(FileStreamSourceTask::default())),
 };
 
-/// The fields of its offsets: `{"filename": "a.txt"}` → `{"position": 120}`.
+/// The fields of the source partition and offset: `{"filename": "a.txt"}` → `{"position": 120}`.
 const FILENAME: &str = "filename";
 const POSITION: &str = "position";
 /// The CRC of the file up to the position, or of its first [`HEAD_BYTES`].
@@ -58,6 +58,7 @@ impl Connector for FileStreamSource {
                  This is because stdin is used for input and offsets are not tracked.",
             ));
         }
+
         let OffsetChanges::Source(changes) = changes else { return Ok(false) };
         for (partition, offset) in changes {
             let Some(offset) = offset else { continue };
@@ -82,19 +83,20 @@ impl Connector for FileStreamSource {
 
 #[derive(Default)]
 struct FileStreamSourceTask {
-    /// `None` for standard input.
+    /// The file's name, or `None` for standard input.
     file: Option<String>,
     topic: Arc<str>,
     batch_size: usize,
     source_partition: Arc<OffsetMap>,
     /// The file position of `buffer[0]`.
     position: u64,
-    /// The checksum in the last offset, and the state from which the next is computed.
+    /// The checksum in the last offset.
     checksum: Option<u64>,
+    /// The running checksum of the consumed bytes, up to [`HEAD_BYTES`].
     head: flate2::Crc,
     input: Option<Box<dyn AsyncRead + Unpin + Send + Sync>>,
     buffer: Vec<u8>,
-    /// The consumed part of `buffer`.
+    /// The length of the consumed part of `buffer`.
     taken: usize,
     warnings: connect::Warnings,
 }
@@ -140,7 +142,8 @@ impl SourceTask for FileStreamSourceTask {
         if records.is_empty() {
             if self.read().await? == 0 {
                 tokio::time::sleep(WAIT).await;
-                // The file is opened again, which checks that it is the same. One that was renamed stays open.
+                // Opening the file again checks that it was not replaced. If the name is gone, the renamed file stays
+                // open.
                 if self.file.is_some()
                     && let Some(input) = self.open().await?
                 {
@@ -159,10 +162,12 @@ impl FileStreamSourceTask {
         self.buffer.drain(..self.taken);
         self.position += self.taken as u64;
         self.taken = 0;
+
         if self.input.is_none() {
             self.input = self.open().await?;
         }
         let Some(input) = &mut self.input else { return Ok(0) };
+
         let old = self.buffer.len();
         if old > LINE_MAX {
             return Err(self.failed("read", &std::io::Error::other("a line is longer than 64 MiB")));
@@ -189,6 +194,7 @@ impl FileStreamSourceTask {
             Err(error) => return Err(self.failed("open", &error)),
         };
         self.warnings.set_input_problem(InputProblem::Awaited, None);
+
         let length = file.metadata().await.map_err(|error| self.failed("open", &error))?.len();
         if length < self.position {
             return Err(Error::fatal(format!(
@@ -197,6 +203,8 @@ impl FileStreamSourceTask {
                 self.position
             )));
         }
+
+        // The checksum of the first bytes shows whether this is still the file that was read.
         let mut head = vec![0; self.position.min(HEAD_BYTES) as usize];
         file.read_exact(&mut head).await.map_err(|error| self.failed("read", &error))?;
         self.head.reset();
@@ -206,6 +214,7 @@ impl FileStreamSourceTask {
                 "{name} was replaced with other content. Delete the offsets of this connector to read it from its beginning."
             )));
         }
+
         file.seek(std::io::SeekFrom::Start(self.position + self.buffer.len() as u64))
             .await
             .map_err(|error| self.failed("read", &error))?;
@@ -229,6 +238,7 @@ impl FileStreamSourceTask {
                 source_offset: None,
             });
         }
+
         // The standard input cannot resume at an offset, but a transaction is committed only at one.
         if let Some(last) = records.last_mut() {
             let position = self.position + self.taken as u64;

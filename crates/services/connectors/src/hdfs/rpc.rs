@@ -40,12 +40,14 @@ impl Hdfs {
             }
             builder = builder.with_config_dir(configs);
         }
-        // The client takes every host without a port for a name service.
+
+        // The client takes every host without a port for a name service, so any other host gets the default port.
         if url.port().is_none()
             && !site.contains(&format!("dfs.ha.namenodes.{}", url.host_str().unwrap_or_default()))
         {
             url.set_port(Some(DEFAULT_PORT)).map_err(|()| Error::config("hdfs.url has no host"))?;
         }
+
         if let Some(user) = user {
             builder = builder.with_user(user);
         }
@@ -59,7 +61,7 @@ impl Hdfs {
 }
 
 fn classify(error: HdfsError) -> Error {
-    // The other lines are the server's stack trace.
+    // Only the first line is kept, because the other lines are the server's stack trace.
     let message = format!("HDFS: {}", error.to_string().lines().next().unwrap_or_default());
     match error {
         HdfsError::PermissionDenied(_)

@@ -77,7 +77,7 @@ async fn records_that_are_written_again_replace_their_files() {
             ("filename.offset.zero.pad.width", "1"),
         ];
         let mut records = [0, 1, 2, 3].map(record);
-        records.iter_mut().for_each(|one| one.record.value = connect::SchemaAndValue::schemaless("x"));
+        records.iter_mut().for_each(|record| record.record.value = connect::SchemaAndValue::schemaless("x"));
         sink(&super::SINK, &settings).await.unwrap().put(&records).await.unwrap();
         assert_eq!(
             files(&directory).into_keys().collect::<Vec<_>>().join(" "),

@@ -46,9 +46,10 @@ fn parse(status: StatusCode, body: &[u8]) -> Result<Json> {
     let [class, message] =
         ["exception", "message"].map(|name| body["RemoteException"][name].as_str().unwrap_or_default());
     let message = format!("HDFS responds {status}: {class}: {}", message.lines().next().unwrap_or_default());
+
     match (status.as_u16(), class) {
         (200..300, _) if is_empty || body.is_object() => Ok(body),
-        // Such as the login page of a gateway.
+        // The response may be the login page of a gateway.
         (200..300, _) => Err(Error::retriable(format!("HDFS responds {status}, but not with JSON"))),
         (401, _)
         | (
@@ -84,8 +85,8 @@ impl WebHdfs {
         self.client.request(method, url)
     }
 
-    /// Returns whether the file was renamed. A NameNode responds without a body. HttpFS ignores `renameoptions`, and responds
-    /// with `false` if the destination exists.
+    /// Returns whether the file was renamed. A NameNode responds without a body. An HttpFS gateway ignores
+    /// `renameoptions`, and responds with `false` if the destination exists.
     async fn rename(&self, from: &str, to: &str) -> Result<bool> {
         let parameters = [("op", "RENAME"), ("destination", to), ("renameoptions", "OVERWRITE")];
         let response = send(self.request(Method::PUT, from, &parameters)).await?;
@@ -117,6 +118,7 @@ impl WriteOnlyStore for WebHdfs {
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
         let path = self.path(name);
         let hidden = hidden_name(&path);
+
         // The NameNode names the DataNode that takes the bytes.
         let created = send(self.request(
             Method::PUT,
@@ -132,15 +134,19 @@ impl WriteOnlyStore for WebHdfs {
             .ok_or_else(|| Error::fatal("the response names no DataNode; Hadoop 2.9 or later is needed"))?;
         send(self.client.put(location).header("content-type", "application/octet-stream").body(bytes))
             .await?;
+
         if self.rename(&hidden, &path).await? {
             return Ok(());
         }
-        // The old file is deleted only while its replacement exists.
+
+        // HttpFS does not overwrite, so the old file must be deleted. That happens only after checking that its
+        // replacement exists.
         send(self.request(Method::GET, &hidden, &[("op", "GETFILESTATUS")])).await?;
         self.delete(name).await?;
-        let is_renamed = self.rename(&hidden, &path).await?;
-        is_renamed
-            .then_some(())
-            .ok_or_else(|| Error::retriable(format!("HDFS refuses to rename {hidden} to {path}")))
+        if self.rename(&hidden, &path).await? {
+            Ok(())
+        } else {
+            Err(Error::retriable(format!("HDFS refuses to rename {hidden} to {path}")))
+        }
     }
 }

@@ -362,7 +362,7 @@ async fn older_records_take_the_newer_schema() {
 
 #[tokio::test]
 async fn objects_of_bytes_have_the_configured_extension() {
-    let (folder, mut one) = (tempfile::tempdir().unwrap(), record(0));
+    let (folder, mut single) = (tempfile::tempdir().unwrap(), record(0));
     let url = format!("file://{}", folder.path().display());
     let settings = [
         ("store.url", &*url),
@@ -370,18 +370,18 @@ async fn objects_of_bytes_have_the_configured_extension() {
         ("format.class", "ByteArrayFormat"),
         ("format.bytearray.extension", ".csv"),
     ];
-    one.record.value = connect::SchemaAndValue::schemaless("x");
-    crate::common::testing::sink(&super::PLUGIN, &settings).await.unwrap().put(&[one]).await.unwrap();
+    single.record.value = connect::SchemaAndValue::schemaless("x");
+    crate::common::testing::sink(&super::PLUGIN, &settings).await.unwrap().put(&[single]).await.unwrap();
     assert!(folder.path().join("topics/t/partition=0/t+0+0000000000.csv").exists());
 }
 
 #[tokio::test]
 async fn a_binary_value_with_a_line_feed_becomes_an_object() {
-    let (folder, mut one) = (tempfile::tempdir().unwrap(), record(0));
+    let (folder, mut single) = (tempfile::tempdir().unwrap(), record(0));
     let url = format!("file://{}", folder.path().display());
     let settings = [("store.url", &*url), ("flush.size", "1"), ("format.class", "ByteArrayFormat")];
-    one.record.value = connect::SchemaAndValue::schemaless(b"RIFF\n\0".to_vec());
-    crate::common::testing::sink(&super::PLUGIN, &settings).await.unwrap().put(&[one]).await.unwrap();
+    single.record.value = connect::SchemaAndValue::schemaless(b"RIFF\n\0".to_vec());
+    crate::common::testing::sink(&super::PLUGIN, &settings).await.unwrap().put(&[single]).await.unwrap();
     let stored = std::fs::read(folder.path().join("topics/t/partition=0/t+0+0000000000.bin")).unwrap();
     assert_eq!(stored, b"RIFF\n\0\n");
 }

@@ -8,12 +8,13 @@ use formats::regex::Regex;
 
 use crate::common::object_storage::Listed;
 
+/// An object to read, with the topic and partition that its records go to.
 pub(super) struct Routed {
     pub(super) name: String,
     pub(super) version: String,
     pub(super) topic: Arc<str>,
     pub(super) partition: Option<i32>,
-    /// The objects with the keys, the headers and the metadata of its records.
+    /// The companion objects, which hold the keys, the headers and the metadata of this object's records.
     pub(super) keys: Option<Listed>,
     pub(super) headers: Option<Listed>,
     pub(super) metadata: Option<Listed>,
@@ -21,29 +22,31 @@ pub(super) struct Routed {
     pub(super) successor: Option<Successor>,
 }
 
-/// An object of a backup that others prove to have existed.
+/// An object that is missing from a backup, although other objects prove that it existed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Missing {
-    /// That of `keys` or `headers`, which an earlier object of the partition has.
+    /// The companion object with the `keys` or the `headers`. An earlier object of the partition has such a companion.
     Companion(&'static str),
-    /// That of the values, of which only a companion is left.
+    /// The object with the values, of which only a companion is left.
     Values,
 }
 
 /// The next object of the same partition.
 #[derive(Clone, Copy)]
 pub(super) struct Successor {
-    /// Its first offset.
+    /// The Kafka offset of the next object's first record.
     pub(super) offset: u64,
-    /// The difference of their first offsets.
+    /// The first offset of the next object, minus the first offset of this object.
     pub(super) distance: u64,
-    /// Objects in one directory never interleave, so there the distance bounds the number of records.
+    /// Whether both objects are in one directory. Such objects never interleave, so `distance` bounds the number of
+    /// records.
     pub(super) shares_directory: bool,
 }
 
+/// The rules that assign objects to topics and to tasks.
 pub(super) struct Routes {
     directory: String,
-    /// Empty when a backup is restored.
+    /// The pairs of `topic.regex.list`. The list is empty when a backup is restored.
     patterns: Vec<(Arc<str>, Regex)>,
     delimiter: String,
     /// This task's index, and the number of tasks.
@@ -54,6 +57,7 @@ pub(super) struct Routes {
 /// What the S3 sink puts in a name: `directory/topic/…/origin+partition+offset.extension`.
 struct BackupName<'a> {
     topic: &'a str,
+    /// The topic in the file name. The field `topic` comes from the directory.
     origin: &'a str,
     partition: i32,
     offset: u64,
@@ -63,6 +67,7 @@ struct BackupName<'a> {
 }
 
 impl BackupName<'_> {
+    /// Identifies the Kafka log that the offsets in the name belong to.
     fn log(&self) -> (&str, i32, &str) {
         (self.topic, self.partition, self.origin)
     }
@@ -71,6 +76,7 @@ impl BackupName<'_> {
         self.stem.rsplit_once('/').map_or("", |(directory, _)| directory)
     }
 
+    /// The first word of the extension, which is `keys`, `headers` or `metadata` for a companion object.
     fn part(&self) -> &str {
         self.extension.split('.').next().unwrap_or_default()
     }
@@ -104,9 +110,11 @@ impl Routes {
             Ok((topic.trim().into(), pattern))
         };
         let patterns = config.list("topic.regex.list").iter().map(pattern).collect::<Result<Vec<_>>>()?;
+
         if patterns.is_empty() == config.string("mode").eq_ignore_ascii_case("GENERIC") {
             return Err(Error::config("topic.regex.list and mode=GENERIC need each other"));
         }
+
         Ok(Self {
             directory: config.string("topics.dir").trim().trim_matches('/').to_owned(),
             patterns,
@@ -124,23 +132,27 @@ impl Routes {
         name.strip_prefix(&self.directory).unwrap_or(name).trim_start_matches('/')
     }
 
+    /// Parses the name of an object that the S3 sink has written. Returns `None` for any other name.
     fn parse<'a>(&self, name: &'a str) -> Option<BackupName<'a>> {
         let (topic, rest) = self.relative(name).split_once('/')?;
         let mut parts = rest.rsplit('/').next()?.rsplitn(3, &*self.delimiter);
         let (offset, extension) = parts.next()?.split_once('.')?;
-        let (partition, origin) =
-            (parts.next()?.parse().ok().filter(|partition| *partition >= 0)?, parts.next()?);
-        // No topic has this character: the name has two offsets, as in HDFS.
+        let partition = parts.next()?.parse().ok().filter(|partition| *partition >= 0)?;
+        let origin = parts.next()?;
+
+        // No topic name contains `+`, so this object name has two offsets, as the names of the HDFS sink do.
         if origin.contains('+') {
             return None;
         }
-        // The sink's `topics.dir` was deeper, or shallower, so that the first directory is a partitioner's.
+
+        // If `topics.dir` is shallower or deeper than the sink's was, the first directory is not the topic.
         let is_too_shallow = rest.split('/').any(|directory| directory == origin);
         let is_too_deep = self.directory.rsplit('/').next() == Some(origin)
             && (topic.contains('=') || topic.starts_with(|letter: char| letter.is_ascii_digit()));
         if topic != origin && (is_too_shallow || is_too_deep) {
             return None;
         }
+
         Some(BackupName {
             topic,
             origin,
@@ -151,15 +163,18 @@ impl Routes {
         })
     }
 
+    /// Whether the object or partition with this identity is assigned to this task.
     fn is_own(&self, identity: &str) -> bool {
         crate::common::task_distribution::is_task_of(identity, self.share)
     }
 
-    /// Returns this task's objects in order. With `warns`, it warns of those that have no topic.
+    /// Returns this task's objects in the order of reading. With `warns`, it warns about objects that match no topic.
     pub(super) fn route(&self, mut objects: Vec<Listed>, warns: bool) -> Vec<Routed> {
         objects.retain(|object| {
             !object.may_be_directory || (self.patterns.is_empty() && self.parse(&object.name).is_some())
         });
+
+        // All tasks see the same listing, so only the first task reports its problems.
         let lacks_objects = objects.is_empty() && self.share.0 == 0;
         self.warnings.set_input_problem(
             InputProblem::Awaited,
@@ -168,22 +183,27 @@ impl Routes {
         if lacks_objects && warns {
             tracing::warn!("there is no object below {}/ yet; see topics.dir", self.directory);
         }
-        objects.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+
+        objects.sort_unstable_by(|left, right| left.name.cmp(&right.name));
         let (mut routed, mut backups, mut unrouted) = (Vec::new(), Vec::new(), Vec::new());
         for object in &objects {
             let matches = |pattern: &Regex| {
                 pattern.is_match(&object.name) || pattern.is_match(self.relative(&object.name))
             };
             if let Some((topic, _)) = self.patterns.iter().find(|(_, pattern)| matches(pattern)) {
-                routed.extend(self.is_own(&object.name).then(|| Routed::new(object, topic.clone(), None)));
+                if self.is_own(&object.name) {
+                    routed.push(Routed::new(object, topic.clone(), None));
+                }
             } else if let Some(name) = self.parse(&object.name).filter(|_| self.patterns.is_empty()) {
-                backups.extend(
-                    self.is_own(&format!("{}/{}", name.topic, name.partition)).then_some((name, object)),
-                );
+                // One task reads all objects of a partition, which keeps its records in order.
+                if self.is_own(&format!("{}/{}", name.topic, name.partition)) {
+                    backups.push((name, object));
+                }
             } else {
                 unrouted.push(&object.name);
             }
         }
+
         if let Some(name) = unrouted.first().filter(|_| warns && self.share.0 == 0) {
             let why = if self.patterns.is_empty() {
                 "are not named like those of the S3 sink; see mode and topics.dir"
@@ -196,20 +216,22 @@ impl Routes {
                 format_args!("{count} objects, such as {name}, are not read because they {why}"),
             );
         }
+
         backups.sort_by_key(|(name, _)| (name.topic, name.partition, name.origin, name.offset));
-        let logs = backups.chunk_by(|(one, _), (other, _)| one.log() == other.log());
+        let logs = backups.chunk_by(|(left, _), (right, _)| left.log() == right.log());
         routed.extend(logs.flat_map(|objects| route_partition(objects, warns.then_some(&self.warnings))));
         routed
     }
 }
 
-/// Gives the objects of one partition, sorted by offset, their companions.
+/// Pairs each value object of one partition with its companion objects. `objects` is sorted by offset.
 fn route_partition(objects: &[(BackupName<'_>, &Listed)], warnings: Option<&Warnings>) -> Vec<Routed> {
     const PARTS: [&str; 2] = ["keys", "headers"];
     let (companions, values): (Vec<_>, Vec<_>) =
         objects.iter().partition(|(name, _)| PARTS.contains(&name.part()) || name.part() == "metadata");
     let by_stem: HashMap<_, _> =
         companions.iter().map(|(name, object)| ((name.stem, name.part()), *object)).collect();
+
     let (mut routed, mut stored_parts) = (BTreeMap::new(), HashSet::new());
     for (index, (name, object)) in values.iter().enumerate() {
         let mut missing = None;
@@ -226,6 +248,7 @@ fn route_partition(objects: &[(BackupName<'_>, &Listed)], warnings: Option<&Warn
             companion.copied().cloned()
         });
         let metadata = by_stem.get(&(name.stem, "metadata")).copied().cloned();
+
         let successor = values.get(index + 1).map(|(next, _)| Successor {
             offset: next.offset,
             distance: next.offset - name.offset,
@@ -234,7 +257,9 @@ fn route_partition(objects: &[(BackupName<'_>, &Listed)], warnings: Option<&Warn
         let object = Routed::new(object, name.topic.into(), Some(name.partition));
         routed.insert((name.offset, index), Routed { keys, headers, metadata, missing, successor, ..object });
     }
-    // A sink writes the values after their companions, so those after the last values may be an upload in progress.
+
+    // A companion without values means that the values were lost. But a sink writes the values last, so the companions
+    // after the last value object may belong to an upload in progress.
     for (name, _) in companions {
         if let Err(index) = values.binary_search_by_key(&name.offset, |(name, _)| name.offset)
             && let Some((next, _)) = values.get(index)
@@ -244,5 +269,6 @@ fn route_partition(objects: &[(BackupName<'_>, &Listed)], warnings: Option<&Warn
             routed.insert((name.offset, 0), Routed { missing: Some(Missing::Values), ..object });
         }
     }
+
     routed.into_values().collect()
 }

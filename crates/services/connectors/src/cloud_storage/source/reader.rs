@@ -1,4 +1,4 @@
-//! The records of one object.
+//! Reads the records of one object, together with the companion objects that hold their keys, headers and metadata.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek};
@@ -41,12 +41,13 @@ impl Format {
 
 struct Separator {
     bytes: Vec<u8>,
-    /// A sink also writes it after the last value.
+    /// Whether the last value must also end with the separator, as it does in an object that a sink has written.
     ends_last_value: bool,
-    /// Whether a value follows even if no byte does.
+    /// Whether a value is expected even if no byte follows. An empty backup object holds one empty value.
     expects_value: bool,
 }
 
+/// A reader of an object's values, by format.
 enum Values {
     Json(JsonValues),
     Avro(Box<AvroReader>),
@@ -62,17 +63,18 @@ struct Downloaded<'a> {
     encoding: String,
     name: &'a str,
     format: Format,
-    /// Whether a sink wrote it, so that each separator ends one record.
+    /// Whether a sink wrote the object, so that each separator ends one record.
     is_backup: bool,
     separator: &'a [u8],
 }
 
 impl Downloaded<'_> {
-    /// Reads it from its start.
+    /// Returns a reader that begins at the start of the object.
     fn values(&self) -> Result<Values> {
         let file =
             self.file.try_clone().and_then(|mut file| file.rewind().map(|()| file)).map_err(read_failed)?;
         let input = Input::of(file, Path::new(self.name))?;
+
         self.check_encoding(&input.start)?;
         let is_container = [(".avro", b"Obj\x01"), (".parquet", b"PAR1")]
             .iter()
@@ -85,6 +87,7 @@ impl Downloaded<'_> {
         if self.is_backup && input.start.is_empty() && !self.separator.is_empty() {
             return Err(Error::data("it is empty, but a sink writes no object without a record"));
         }
+
         let separator = Separator {
             bytes: self.separator.to_vec(),
             ends_last_value: self.is_backup,
@@ -101,7 +104,8 @@ impl Downloaded<'_> {
         })
     }
 
-    /// Refuses to split content that is still compressed. Its header alone does not prove that it is.
+    /// Refuses to split content that is still compressed. The `Content-Encoding` header alone does not prove
+    /// compression, so the first bytes are checked too.
     fn check_encoding(&self, start: &[u8]) -> Result<()> {
         let is_binary = || std::str::from_utf8(start).is_err_and(|error| error.error_len().is_some());
         let is_compressed = |encoding: &str| match &*encoding.trim().to_ascii_lowercase() {
@@ -111,6 +115,7 @@ impl Downloaded<'_> {
             "br" | "compress" | "deflate" | "zstd" => !start.starts_with(b"Obj\x01") && is_binary(),
             _ => false,
         };
+
         let is_read_whole = self.format == Format::Bytes && self.separator.is_empty();
         if !is_read_whole && self.encoding.split(',').any(is_compressed) {
             return Err(Error::data(format!(
@@ -121,7 +126,7 @@ impl Downloaded<'_> {
         Ok(())
     }
 
-    /// Whether it has a later record than the first of the next object, which is in another directory.
+    /// Whether this object has a later record than the first record of the next object, which is in another directory.
     async fn is_interleaved(&self, store: &Store, object: &Routed) -> Result<bool> {
         let Some(next) = object.successor.filter(|next| !next.shares_directory && next.distance > 0) else {
             return Ok(false);
@@ -153,17 +158,20 @@ impl Downloaded<'_> {
     }
 }
 
-/// Returns the bytes up to the next separator, or all if it is empty.
-fn separated(input: &mut dyn BufRead, separator: &mut Separator) -> Result<Option<Vec<u8>>> {
+/// Returns the bytes up to the next separator, or all remaining bytes if the separator is empty.
+fn read_separated_value(input: &mut dyn BufRead, separator: &mut Separator) -> Result<Option<Vec<u8>>> {
     let is_expected = std::mem::take(&mut separator.expects_value);
     let (is_required, separator) = (separator.ends_last_value, &*separator.bytes);
     let (mut input, mut value) = (input.take((ROW_MAX + separator.len() + 1) as u64), Vec::new());
+
     while input.read_until(separator.last().copied().unwrap_or(0), &mut value).map_err(read_failed)? > 0 {
         if !separator.is_empty() && value.ends_with(separator) {
             value.truncate(value.len() - separator.len());
             return Ok(Some(value));
         }
     }
+
+    // The input or the size limit ended before a separator was found.
     if value.len() > ROW_MAX {
         return Err(Error::data(format!("a value is longer than {} MiB", ROW_MAX >> 20)));
     }
@@ -185,21 +193,20 @@ impl Values {
                 Ok(text.line()?.map(|line| SchemaAndValue::new(schema.clone(), line)))
             }
             Self::SeparatedText(input, separator, schema) => {
-                let text = separated(input, separator)?.map(String::from_utf8).transpose();
+                let text = read_separated_value(input, separator)?.map(String::from_utf8).transpose();
                 let text = text.map_err(|_| Error::data("it is not UTF-8; use ByteArrayFormat"))?;
                 Ok(text.map(|text| SchemaAndValue::new(schema.clone(), text)))
             }
-            Self::Bytes(input, separator, schema) => {
-                Ok(separated(input, separator)?.map(|value| SchemaAndValue::new(schema.clone(), value)))
-            }
+            Self::Bytes(input, separator, schema) => Ok(read_separated_value(input, separator)?
+                .map(|value| SchemaAndValue::new(schema.clone(), value))),
         }
     }
 }
 
 pub(super) struct Reader {
-    /// The SHA-256 of the object, followed by those of its keys and headers.
+    /// The SHA-256 of the object, followed by the digests of the objects with its keys and headers.
     pub(super) digest: String,
-    /// Whether reading it before the next object changes the order of their partition.
+    /// Whether reading this object before the next one changes the order of the partition's records.
     pub(super) is_interleaved: bool,
     values: Values,
     /// The objects with the keys, the headers and the metadata.
@@ -224,14 +231,16 @@ impl Reader {
                 Missing::Values => "it is missing, although its keys or headers are there. To continue without it, delete those".to_owned(),
             }));
         }
+
         let is_backup = object.partition.is_some();
         let listed = Listed::new(object.name.clone(), object.version.clone());
         let Some(Download { file, encoding }) = store.download(&listed).await? else { return Ok(None) };
         let main = Downloaded { file, encoding, name: &object.name, format, is_backup, separator };
+
+        // A value that contains the separator is split into several records, which shows as more records than offsets.
         let is_separated = matches!(format, Format::Bytes | Format::Text);
         let limit =
             object.successor.filter(|next| is_separated && next.shares_directory).map(|next| next.distance);
-        // With different counts, values would be sent with the keys of other records.
         let listed_companions = [&object.keys, &object.headers, &object.metadata];
         let has_companion = listed_companions.iter().any(|companion| companion.is_some());
         let count = if has_companion || limit.is_some() { main.count()? } else { 0 };
@@ -241,8 +250,10 @@ impl Reader {
                  records. mode=GENERIC reads it regardless"
             )));
         }
+
         let mut companions = [None, None, None];
         let mut digest = main.digest().map_err(read_failed)?;
+        // Each companion needs as many records as the object, or values would be sent with the keys of other records.
         for (reader, companion) in companions.iter_mut().zip(listed_companions) {
             let Some(companion) = companion else { continue };
             let format = match companion.name.trim_end_matches(".gz").rsplit('.').next() {
@@ -252,26 +263,35 @@ impl Reader {
             };
             let Some(Download { file, encoding }) = store.download(companion).await? else { return Ok(None) };
             let part = Downloaded { file, encoding, name: &companion.name, format, ..main };
-            let own = part.count().map_err(|error| error.within(part.name))?;
-            if own != count {
-                return Err(Error::data(format!("it has {count} records, but {} has {own}", part.name)));
+
+            let companion_count = part.count().map_err(|error| error.within(part.name))?;
+            if companion_count != count {
+                return Err(Error::data(format!(
+                    "it has {count} records, but {} has {companion_count}",
+                    part.name
+                )));
             }
+
             if !part.name.ends_with(".metadata") {
                 digest += &part.digest().map_err(read_failed)?;
             }
             *reader = Some(part.values()?);
         }
+
         let is_interleaved = main.is_interleaved(store, object).await?;
         Ok(Some(Self { digest, is_interleaved, values: main.values()?, companions, deferred: None }))
     }
 
-    /// Makes the next call return this error.
+    /// Makes the next call of `next` return this error.
     pub(super) fn defer(&mut self, error: Error) {
         self.deferred = Some(error);
     }
 
     pub(super) fn next(&mut self, object: &Routed) -> Result<Option<ConnectRecord>> {
-        self.deferred.take().map_or(Ok(()), Err)?;
+        if let Some(error) = self.deferred.take() {
+            return Err(error);
+        }
+
         let Some(value) = self.values.next()? else { return Ok(None) };
         let [key, headers, metadata] =
             self.companions.each_mut().map(|companion| companion.as_mut().map_or(Ok(None), Values::next));
@@ -282,6 +302,7 @@ impl Reader {
             timestamp: metadata.timestamp(),
             ..ConnectRecord::new(object.topic.clone(), value)
         };
+
         if let Value::Array(headers) = headers?.unwrap_or_default().value {
             for (index, header) in headers.iter().enumerate() {
                 let name = header

@@ -270,7 +270,7 @@ async fn bytes_are_restored_exactly_or_not_at_all() {
         } else {
             let restored = polled(&mut *task, 2).await.unwrap();
             assert!(
-                restored.iter().map(|one| parts(&one.record)).eq(records.iter().map(parts)),
+                restored.iter().map(|restored| parts(&restored.record)).eq(records.iter().map(parts)),
                 "{restored:?}"
             );
         }

@@ -61,6 +61,7 @@ pub(crate) const FILES: &[ConfigKey] = &[
     key("format.output.envelope", Type::Boolean, "Whether a single part is wrapped in an object with its name.").default("true"),
 ];
 
+/// Defines the older names of settings (`OLDER`), and which current name replaces each (`RENAMED`).
 macro_rules! older {
     ($($old:literal => $new:literal, $kind:ident;)*) => {
         const OLDER: &[ConfigKey] = &[$(key($old, Type::$kind, concat!("An older name of ", $new, ".")).null()),*];
@@ -114,8 +115,10 @@ fn check_store(config: &Config) -> Result<()> {
     Ok(())
 }
 
+/// Opens the store, by translating Aiven's settings to those of the shared S3 client.
 pub(super) fn store(config: &Config) -> Result<Store> {
     check_store(config)?;
+
     let names = [
         ("aws.s3.bucket.name", "s3.bucket.name"),
         ("aws.s3.region", "s3.region"),
@@ -124,6 +127,7 @@ pub(super) fn store(config: &Config) -> Result<Store> {
         ("aws.secret.access.key", "aws.secret.access.key"),
     ];
     let properties = names.map(|(own, common)| (common.to_owned(), config.string(own).to_owned())).into();
+
     let [arn, session, external_id, endpoint] =
         ["role.arn", "role.session.name", "role.external.id", "config.endpoint"]
             .map(|name| config.string(&format!("aws.sts.{name}")));
@@ -134,6 +138,7 @@ pub(super) fn store(config: &Config) -> Result<Store> {
         endpoint,
         seconds: config.size("aws.sts.role.session.duration") as u64,
     };
+
     object_storage::open(
         &Config::parse(&[object_storage::KEYS], &properties)?,
         Extras { algorithm: config.string("aws.s3.sse.algorithm"), role: Some(role), ..Extras::default() },

@@ -1,4 +1,4 @@
-//! `file.name.template`.
+//! Names objects by the setting `file.name.template`.
 
 use connect::transform::DateFormat;
 use connect::{Config, Error, Properties, Result, SinkRecord};
@@ -10,8 +10,9 @@ enum Piece {
     Text(String),
     Topic,
     Key,
-    /// With the width to which the number is padded.
+    /// The partition number, with the width to which it is padded.
     Partition(usize),
+    /// The offset of the object's first record, with the width to which it is padded.
     StartOffset(usize),
     Time(DateFormat),
 }
@@ -24,6 +25,7 @@ pub(super) struct Template {
     pub(super) is_ambiguous: bool,
 }
 
+/// Parses the text between `{{` and `}}`.
 fn variable(text: &str) -> Result<Piece> {
     let text: String = text.split_whitespace().collect();
     let (name, parameter) = text.split_once(':').unwrap_or((&text, ""));
@@ -60,17 +62,19 @@ fn is_ambiguous(pieces: &[Piece], connector: &Properties) -> bool {
     let given = |name: &str| connector.get(name).map_or("", |value| value.trim());
     let has_one_topic =
         !given("topics").is_empty() && !given("topics").contains(',') && given("transforms").is_empty();
-    let mut is_open = false;
+
+    // A variable of any length needs a separator before the next such variable. Digits do not separate them.
+    let mut needs_separator = false;
     for piece in pieces {
         let has_any_length = match piece {
             Piece::Text(text) => {
-                is_open &= text.bytes().all(|byte| byte.is_ascii_digit());
+                needs_separator &= text.bytes().all(|byte| byte.is_ascii_digit());
                 false
             }
             Piece::Topic => !has_one_topic,
             piece => matches!(piece, Piece::Key | Piece::Partition(0) | Piece::StartOffset(0)),
         };
-        if has_any_length && std::mem::replace(&mut is_open, true) {
+        if has_any_length && std::mem::replace(&mut needs_separator, true) {
             return true;
         }
     }
@@ -86,6 +90,7 @@ impl Template {
                 "aws.s3.prefix has no effect with file.name.template; use file.name.prefix",
             ));
         }
+
         let text = config.string("file.name.prefix").to_owned()
             + &given.map_or_else(|| default_template(config), str::to_owned);
         let (mut rest, mut pieces) = (text.trim_start_matches('/'), Vec::new());
@@ -97,16 +102,19 @@ impl Template {
             rest = after;
         }
         pieces.push(Piece::Text(rest.to_owned()));
+
         let has = |is: fn(&Piece) -> bool| pieces.iter().any(is);
         let has_offset = has(|piece| matches!(piece, Piece::StartOffset(_)));
         let is_unique = has_offset
             && has(|piece| matches!(piece, Piece::Topic))
             && has(|piece| matches!(piece, Piece::Partition(_)));
-        if if has(|piece| matches!(piece, Piece::Key)) { has_offset } else { !is_unique } {
+        let is_valid = if has(|piece| matches!(piece, Piece::Key)) { !has_offset } else { is_unique };
+        if !is_valid {
             return Err(Error::config(
                 "file.name.template needs either {{topic}}, {{partition}} and {{start_offset}}, or {{key}} without {{start_offset}}",
             ));
         }
+
         let zone = config.string("file.name.timestamp.timezone").parse();
         Ok(Self {
             uses_record_time: config.string("file.name.timestamp.source").eq_ignore_ascii_case("event"),
@@ -142,7 +150,8 @@ impl Template {
         Ok(sql_datetime::local_ms(time.ok_or_else(|| Error::data("the record has no timestamp"))?, self.zone))
     }
 
-    /// Without `start_offset`, it returns what all objects of the record's group have in common.
+    /// Returns the name of a record's object. Without `start_offset`, the result has `*` for the offset, and
+    /// identifies the record's group.
     pub(super) fn name(&self, record: &SinkRecord, time: i64, start_offset: Option<i64>) -> Result<String> {
         let mut name = String::new();
         for piece in &self.pieces {
@@ -157,6 +166,7 @@ impl Template {
                 Piece::Time(format) => name += &format.format(time),
             }
         }
+
         let is_invalid = |part: &str| {
             matches!(part, "" | "." | "..")
                 || part.contains(|letter: char| letter.is_control() || letter == char::REPLACEMENT_CHARACTER)

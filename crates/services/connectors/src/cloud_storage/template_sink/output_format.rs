@@ -46,7 +46,7 @@ fn raw<'a>(value: &'a Value, part: &str) -> Result<&'a [u8]> {
     }
 }
 
-/// The stream format of snappy-java.
+/// Compresses in the stream format of snappy-java.
 fn snappy(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut stream = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec();
     for block in bytes.chunks(32 << 10) {
@@ -59,21 +59,24 @@ fn snappy(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
 impl Layout {
     pub(super) fn of(config: &Config) -> Result<Self> {
         let word = |name: &str| config.string(name).to_ascii_lowercase();
-        let (fields, mut compression) =
-            (config.list("format.output.fields").to_vec(), word("file.compression.type"));
+        let fields = config.list("format.output.fields").to_vec();
+        let mut compression = word("file.compression.type");
         let kind = match &*word("format.output.type") {
             "csv" => Kind::Csv,
             "json" => Kind::JsonArray,
             "jsonl" => Kind::JsonLines,
             "avro" => Kind::Typed(Format::Avro(Codec::Null)),
+            // Parquet compresses its columns, so the file as a whole is left uncompressed.
             _ => Kind::Typed(Format::Parquet(ColumnCodec::named(&std::mem::take(&mut compression)))),
         };
+
         let has_envelope = config.boolean("format.output.envelope");
         if fields.is_empty() || !has_envelope && fields.len() > 1 {
             return Err(Error::config(
                 "format.output.fields needs a field, and exactly one with format.output.envelope=false",
             ));
         }
+
         Ok(Self {
             kind,
             fields,
@@ -137,6 +140,7 @@ impl Layout {
             ),
             _ => crate::common::json::headers(&record.headers),
         };
+
         if !self.has_envelope {
             return part(&self.fields[0]);
         }
@@ -145,7 +149,8 @@ impl Layout {
         format!("{{{}}}", members.join(","))
     }
 
-    /// A struct if the key and the value have schemas, as far as they are written, and otherwise a map.
+    /// Builds the row of an Avro or Parquet file. The row is a struct if all its parts have schemas, and otherwise a
+    /// map.
     fn row(&self, SinkRecord { record, offset, .. }: &SinkRecord) -> Result<SchemaAndValue> {
         let part = |field: &String| match &**field {
             "key" => record.key.clone(),
@@ -161,10 +166,12 @@ impl Layout {
                 SchemaAndValue::new(Schema::map(Schema::string(), Schema::string().optional()), headers)
             }
         };
+
         let mut parts: Vec<_> = self.fields.iter().map(part).collect();
         if !self.has_envelope && matches!(parts[0].value, Value::Struct(_) | Value::Map(_)) {
             return Ok(parts.remove(0));
         }
+
         let schema = |part: &SchemaAndValue| match (&part.schema, &part.value) {
             (Some(schema), _) => Some((**schema).clone().optional()),
             (None, Value::Null | Value::String(_)) => Some(Schema::string().optional()),
@@ -197,6 +204,7 @@ impl Layout {
                 [&b"[\n"[..], &lines.join(&b",\n"[..]), b"\n]"].concat()
             }
         };
+
         let compressed = match &*self.compression {
             "gzip" => gzip(&bytes),
             "snappy" => snappy(&bytes),

@@ -16,13 +16,13 @@ pub(super) fn mark(bytes: &[u8]) -> Option<(&'static Encoding, usize)> {
 
 /// Finds record boundaries.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Cutter {
+pub(super) struct RecordSplitter {
     pub(super) encoding: &'static Encoding,
     /// Whether line breaks within quotes are part of the record.
     pub(super) quoted: bool,
 }
 
-impl Cutter {
+impl RecordSplitter {
     pub(super) fn new(encoding: Option<&'static Encoding>, quoted: bool) -> Self {
         Self { encoding: encoding.unwrap_or(UTF_8), quoted }
     }
@@ -33,20 +33,26 @@ impl Cutter {
         let wide = self.encoding == UTF_16LE || self.encoding == UTF_16BE;
         if !self.quoted && !wide {
             let end = memchr::memchr2(b'\n', b'\r', bytes)?;
-            return ended(end, 1, |at| bytes.get(at).copied().map(u16::from));
+            return with_terminator(end, 1, |at| bytes.get(at).copied().map(u16::from));
         }
+
         let size = if wide { 2 } else { 1 };
         let unit = |at: usize| match (wide, self.encoding == UTF_16BE) {
             (false, _) => bytes.get(at).copied().map(u16::from),
             (true, true) => Some(u16::from_be_bytes([*bytes.get(at)?, *bytes.get(at + 1)?])),
             (true, false) => Some(u16::from_le_bytes([*bytes.get(at)?, *bytes.get(at + 1)?])),
         };
-        let (mut at, mut open, mut may_open) = (0, false, self.quoted);
+        let mut at = 0;
+        let mut open = false;
+        let mut may_open = self.quoted;
         while let Some(value) = unit(at) {
             match value {
                 // A doubled quote closes and reopens.
-                0x22 if open || may_open => (open, may_open) = (!open, true),
-                0x0a | 0x0d if !open => return ended(at, size, unit),
+                0x22 if open || may_open => {
+                    open = !open;
+                    may_open = true;
+                }
+                0x0a | 0x0d if !open => return with_terminator(at, size, unit),
                 _ => {
                     may_open =
                         self.quoted && separators.iter().any(|separator| u16::from(*separator) == value)
@@ -68,13 +74,14 @@ impl Cutter {
 
     /// Decodes a record. Returns `None` if it is malformed in this encoding.
     pub(super) fn read(&self, bytes: &[u8]) -> Option<String> {
-        let (text, wrong) = self.encoding.decode_without_bom_handling(bytes);
-        (!wrong).then(|| text.into_owned())
+        let (text, is_malformed) = self.encoding.decode_without_bom_handling(bytes);
+        (!is_malformed).then(|| text.into_owned())
     }
 }
 
-/// Measures the terminator, which is `\n`, `\r` or `\r\n`.
-fn ended(at: usize, size: usize, unit: impl Fn(usize) -> Option<u16>) -> Option<(usize, usize)> {
+/// Returns the length of a record that ends at `at`, without and with its terminator, which is `\n`, `\r` or `\r\n`.
+/// The result is `None` after a final `\r`, because `\n` may yet follow. `size` is the size of a code unit.
+fn with_terminator(at: usize, size: usize, unit: impl Fn(usize) -> Option<u16>) -> Option<(usize, usize)> {
     match (unit(at)?, unit(at + size)) {
         (0x0a, _) => Some((at, at + size)),
         (_, None) => None,

@@ -9,7 +9,8 @@ fn name((path, ..): &Entry) -> &[u8] {
     path.as_os_str().as_encoded_bytes()
 }
 
-/// Returns the entries that have the name `current` with a number or a date appended, as in `app.log.1`. `candidates` are sorted by name.
+/// Returns the indexes of the entries whose name is `current` with a number or a date appended, as in `app.log.1`.
+/// `candidates` are indexes into `entries`, sorted by name.
 fn rotations(current: &[u8], candidates: &[usize], entries: &[Entry]) -> Vec<usize> {
     let first = candidates.partition_point(|index| name(&entries[*index]) < current);
     let mut found: Vec<_> = candidates[first..]
@@ -23,7 +24,7 @@ fn rotations(current: &[u8], candidates: &[usize], entries: &[Entry]) -> Vec<usi
 }
 
 /// The result of [`begin_all`].
-pub(super) struct Begun {
+pub(super) struct StartedFiles {
     /// The files to read.
     pub(super) tails: Vec<Tail>,
     /// The source partitions whose offsets fit a file that has been or will be read to its end.
@@ -32,17 +33,18 @@ pub(super) struct Begun {
 
 /// Starts the files with a matching name, and the rotated ones that have unread records. `entries` are sorted by modification time.
 pub(super) fn begin_all(
-    wanted: &str,
+    configured_path: &str,
     entries: &[Entry],
     context: &SourceTaskContext,
     format: &Format,
-) -> Result<Begun> {
+) -> Result<StartedFiles> {
     let mut continued = Vec::new();
-    let stored = |entry: &Entry| context.offset(&tail::partition(wanted, &entry.1));
+    let stored = |entry: &Entry| context.offset(&tail::partition(configured_path, &entry.1));
     let mut tails = entries
         .iter()
-        .map(|entry| tail::begin(wanted, entry, stored(entry), format))
+        .map(|entry| tail::begin(configured_path, entry, stored(entry), format))
         .collect::<Result<Vec<_>>>()?;
+
     let position = |tail: &Option<Tail>| tail.as_ref().map_or(0, Tail::consumed);
     let (named, mut others): (Vec<_>, Vec<_>) = (0..entries.len()).partition(|index| entries[*index].2);
     others.sort_unstable_by_key(|index| name(&entries[*index]));
@@ -51,35 +53,45 @@ pub(super) fn begin_all(
         .zip(&tails)
         .map(|(entry, tail)| entry.2 || tail.as_ref().is_some_and(Tail::was_awaited))
         .collect();
+
+    // A matching file that starts at its beginning may have replaced one that was rotated while no task ran.
     for current in named {
         if position(&tails[current]) > 0 {
             continue;
         }
         let rotated = rotations(name(&entries[current]), &others, entries);
+
         // After a copy and a truncation, the offset of the current file fits the copy.
         for &index in &rotated {
             if position(&tails[index]) == 0 {
-                let copy = tail::begin(wanted, &entries[index], stored(&entries[current]), format)?;
+                let copy = tail::begin(configured_path, &entries[index], stored(&entries[current]), format)?;
                 if let Some(mut copy) = copy.filter(|copy| copy.consumed() > 0) {
-                    copy.is_on_record = false;
+                    copy.is_stored_as_followed = false;
                     tails[index] = Some(copy);
-                    continued.push(tail::partition(wanted, &entries[current].1));
+                    continued.push(tail::partition(configured_path, &entries[current].1));
                 }
             }
         }
+
+        // The rotated files that are newer than the last one that was read are unread.
         if let Some(last_read) = rotated.iter().rposition(|index| position(&tails[*index]) > 0) {
-            rotated[last_read + 1..].iter().for_each(|index| is_wanted[*index] = true);
+            for &index in &rotated[last_read + 1..] {
+                is_wanted[index] = true;
+            }
         }
     }
+
     let mut started = Vec::new();
     for ((tail, entry), is_wanted) in tails.into_iter().zip(entries).zip(is_wanted) {
         let Some(tail) = tail else { continue };
         if tail.continues && (is_wanted || tail.consumed() > 0) {
             continued.push(OffsetMap::clone(&tail.partition));
         }
+        // A file that was partly read is finished, whatever its name is now.
         if is_wanted || (1..entry.1.len()).contains(&tail.consumed()) {
             started.push(tail);
         }
     }
-    Ok(Begun { tails: started, continued })
+
+    Ok(StartedFiles { tails: started, continued })
 }

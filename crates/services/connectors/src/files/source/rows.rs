@@ -32,6 +32,7 @@ impl Format {
             Some(text) if text.len() == 1 => Some(text.as_bytes()[0]),
             Some(text) => return Err(Error::config(format!("csv.separator: {text} is not one character"))),
         };
+
         Ok(Self {
             kind: match config.string("format").to_ascii_lowercase().as_str() {
                 "csv" => Kind::Csv,
@@ -69,12 +70,13 @@ impl Columns {
     }
 
     /// Detects the columns from a file's first records. Returns them with the number of records before the
-    /// first data row, or `None` if more records are needed.
+    /// first data row, or `None` if more records are needed. `more` tells whether further records may still arrive.
     pub(super) fn find(format: &Format, first: &[String], more: bool) -> Result<Option<(Self, usize)>> {
         // Excel declares the separator in a first line.
         let declared = first.first().and_then(|line| spreadsheets::declared_separator(line));
         let skipped = usize::from(declared.is_some()).max(format.skipped_lines.unwrap_or(0));
         let Some(first) = first.get(skipped..) else { return Ok(None) };
+
         let separator = format
             .separator
             .or(declared)
@@ -83,11 +85,12 @@ impl Columns {
         if !format.header.is_empty() {
             return Ok(Some((Self::new(separator, format.header.clone()), skipped)));
         }
+
         let rows: Vec<Vec<String>> = first.iter().map(|text| split(text, separator)).collect();
         let filled = |row: &Vec<String>| row.iter().filter(|cell| !cell.trim().is_empty()).count();
         // Titles and empty lines above the header have fewer cells than the rows.
         let widest = rows.iter().map(filled).max().unwrap_or(0);
-        // The column of a data frame's index has no name.
+        // An export of a data frame begins with the column of its index, which has no name.
         let follows_index =
             |row: &Vec<String>| row.len() == 2 && row[0].is_empty() && filled(row) == 1 && widest == 2;
         let is_header = |row: &Vec<String>| {
@@ -95,22 +98,26 @@ impl Columns {
                 || follows_index(row)
                 || format.skipped_lines.is_some() && filled(row) > 0
         };
-        let Some(place) = rows.iter().position(is_header) else {
+        let Some(header_index) = rows.iter().position(is_header) else {
             return Ok(None);
         };
-        if place + 1 >= rows.len() && more {
+        if header_index + 1 >= rows.len() && more {
             return Ok(None);
         }
+
         let numbered: Vec<_> = rows.iter().cloned().enumerate().filter(|(_, row)| filled(row) > 0).collect();
-        if !spreadsheets::has_evident_titles(&numbered, numbered.partition_point(|(index, _)| *index < place))
-        {
+        if !spreadsheets::has_evident_titles(
+            &numbered,
+            numbered.partition_point(|(index, _)| *index < header_index),
+        ) {
             return Err(Error::data(format!(
                 "the first row may be a title or the header; set csv.skip.lines to {} if it is a title, or to 0 if not",
-                skipped + place
+                skipped + header_index
             )));
         }
+
         let mut names: Vec<String> = Vec::new();
-        for (index, name) in rows[place].iter().enumerate() {
+        for (index, name) in rows[header_index].iter().enumerate() {
             let name = match name.trim() {
                 "" => format!("column{}", index + 1),
                 name => name.to_owned(),
@@ -122,14 +129,16 @@ impl Columns {
             }
             names.push(name);
         }
-        Ok(Some((Self::new(separator, names), skipped + place + 1)))
+        Ok(Some((Self::new(separator, names), skipped + header_index + 1)))
     }
 
-    /// Converts a row. Returns `None` for an empty line. A row that lacks its line break must have all cells, or the file may be cut short.
+    /// Converts a row. Returns `None` for an empty line. A row that lacks its line break must have all cells, because
+    /// the file may have been cut short.
     pub(super) fn read(&self, text: &str, is_unterminated: bool) -> Result<Option<SchemaAndValue>> {
         if text.trim().is_empty() && !text.as_bytes().contains(&self.separator) {
             return Ok(None);
         }
+
         spreadsheets::check_quotes(text, self.separator)
             .map_err(|(_, error)| Error::data(error.to_string()))?;
         let mut cells = split(text, self.separator);
@@ -144,6 +153,7 @@ impl Columns {
                 self.names.len()
             )));
         }
+
         cells.resize(self.names.len(), String::new());
         let value = |cell: String| if cell.is_empty() { Value::Null } else { Value::String(cell) };
         Struct::of(self.schema.clone(), cells.into_iter().map(value).collect()).map(|row| Some(row.into()))
@@ -158,7 +168,9 @@ fn split(text: &str, separator: u8) -> Vec<String> {
     loop {
         let (result, read, more, cells) =
             reader.read_record(input, &mut output[written..], &mut ends[found..]);
-        (input, written, found) = (&input[read..], written + more, found + cells);
+        input = &input[read..];
+        written += more;
+        found += cells;
         match result {
             csv_core::ReadRecordResult::InputEmpty if !input.is_empty() => {}
             // The next call passes empty input, which ends the last cell.
@@ -166,13 +178,14 @@ fn split(text: &str, separator: u8) -> Vec<String> {
             _ => break,
         }
     }
+
     let mut begin = 0;
-    let cell = |end: &usize| {
-        let cell = String::from_utf8_lossy(&output[begin..*end]).into_owned();
-        begin = *end;
-        cell
-    };
-    ends[..found].iter().map(cell).collect()
+    let mut cells = Vec::with_capacity(found);
+    for &end in &ends[..found] {
+        cells.push(String::from_utf8_lossy(&output[begin..end]).into_owned());
+        begin = end;
+    }
+    cells
 }
 
 /// Converts a line to a string value.

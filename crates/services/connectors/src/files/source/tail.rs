@@ -9,12 +9,13 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use connect::{Error, OffsetMap, Result, SchemaAndValue};
 use serde_json::{Value as Json, json};
 
-use super::record_splitter::{Cutter, mark};
+use super::record_splitter::{RecordSplitter, mark};
 use super::rows::{self, Columns, Format, Kind};
 
-/// The fields of its offsets: `{"file": "logs/*.csv", "number": "65:1234"}` →
+/// The fields of a file's source partition and offset: `{"file": "logs/*.csv", "number": "65:1234"}` →
 /// `{"position": 120, "record": 7, "begin": "6e616d65", "crc": 1, "separator": ";", "columns": […]}`.
-/// Until a file has been rotated away and read to its end, they also have `"following": "logs/a.csv"`, and `"created"` in microseconds.
+/// Until a file has been rotated away and read to its end, its offset also has `"following": "logs/a.csv"`, and
+/// `"created"` in microseconds.
 pub(super) const FILE: &str = "file";
 pub(super) const POSITION: &str = "position";
 const NUMBER: &str = "number";
@@ -32,46 +33,51 @@ const WINDOW: usize = 4096;
 const READ_SIZE: usize = 256 * 1024;
 const RECORD_MAX: usize = 64 * 1024 * 1024;
 /// The number of records from which a file's columns are detected.
-const FIRST: usize = 20;
+const SAMPLE_RECORDS: usize = 20;
 /// An unterminated last line is a record once the file has been unchanged for this long.
 const QUIET: Duration = Duration::from_millis(1500);
-/// The same for a file that is being appended to, whose writer may flush in the middle of a line.
+/// Replaces `QUIET` for a file that is being appended to, whose writer may flush in the middle of a line.
 const QUIET_WHILE_GROWING: Duration = Duration::from_secs(60);
 
 /// A file in the directory, and whether its name matches.
 pub(super) type Entry = (PathBuf, Metadata, bool);
 
+/// A file that is being followed.
 pub(super) struct Tail {
     path: PathBuf,
     pub(super) number: String,
-    /// It tells an unread file from a later one with the same inode. Not every file system has it.
+    /// The creation time, which tells an unread file from a later one with the same inode. Not every file system has
+    /// it.
     created_us: Option<u64>,
-    /// Whether it was started from a stored offset that fits it.
+    /// Whether reading continues from a stored offset that fits this file.
     pub(super) continues: bool,
-    /// Whether a stored offset says that it is being followed.
-    pub(super) is_on_record: bool,
-    /// Its first bytes.
+    /// Whether a stored offset says that this file is being followed.
+    pub(super) is_stored_as_followed: bool,
+    /// The first bytes of the file, up to `BEGIN_SIZE`.
     begin: Vec<u8>,
     file: Option<File>,
     format: Format,
-    cutter: Cutter,
+    splitter: RecordSplitter,
     pub(super) partition: Arc<OffsetMap>,
     /// The file position of `buffer[0]`.
     position: u64,
     buffer: Vec<u8>,
-    /// The consumed part of `buffer`. Its last `WINDOW` bytes are kept.
+    /// The length of the consumed part of `buffer`. The last `WINDOW` consumed bytes are kept, for the checksum.
     taken: usize,
     /// How many records were read, for messages.
     record: u64,
     columns: Option<Columns>,
     /// The file no longer has a matching name, so it ends with its current content.
     renamed: bool,
+    /// Whether the last read has reached the end of the file.
     ended: bool,
-    /// Length and change time when it was last listed.
+    /// The file's length and change time at the last listing.
     stamp: Option<(u64, i64, i64)>,
+    /// When new bytes were last read.
     changed: Instant,
-    /// Whether the end of a non-empty file was reached, and whether it has grown since.
+    /// Whether the end of the file was reached while it was not empty.
     was_drained: bool,
+    /// Whether the file has grown since its end was reached.
     is_growing: bool,
     /// Whether the file was removed before it was read to its end.
     is_cut_short: bool,
@@ -92,8 +98,11 @@ fn checksum(bytes: &[u8]) -> u64 {
     crc.sum().into()
 }
 
-pub(super) fn partition(wanted: &str, metadata: &Metadata) -> OffsetMap {
-    OffsetMap::from_iter([(FILE.to_owned(), wanted.into()), (NUMBER.to_owned(), number(metadata).into())])
+pub(super) fn partition(configured_path: &str, metadata: &Metadata) -> OffsetMap {
+    OffsetMap::from_iter([
+        (FILE.to_owned(), configured_path.into()),
+        (NUMBER.to_owned(), number(metadata).into()),
+    ])
 }
 
 /// Returns the [`number`] in a source partition.
@@ -107,22 +116,22 @@ fn created_us(metadata: &Metadata) -> Option<u64> {
 
 /// Starts a file at `stored`, or at its beginning if that offset belongs to other content. Returns `None` if the file is gone.
 pub(super) fn begin(
-    wanted: &str,
+    configured_path: &str,
     (path, metadata, named): &Entry,
     stored: Option<OffsetMap>,
     format: &Format,
 ) -> Result<Option<Tail>> {
-    let partition = partition(wanted, metadata);
+    let partition = partition(configured_path, metadata);
     let mut tail = Tail {
         path: path.to_owned(),
         number: number(metadata),
         created_us: created_us(metadata),
         continues: false,
-        is_on_record: false,
+        is_stored_as_followed: false,
         begin: Vec::new(),
         file: None,
         format: format.clone(),
-        cutter: Cutter::new(format.encoding, format.kind == Kind::Csv),
+        splitter: RecordSplitter::new(format.encoding, format.kind == Kind::Csv),
         partition: Arc::new(partition),
         position: 0,
         buffer: Vec::new(),
@@ -137,12 +146,13 @@ pub(super) fn begin(
         is_growing: false,
         is_cut_short: false,
     };
+
     if let Some(stored) = stored {
         if !tail.open()? {
             return Ok(None);
         }
         tail.resume(&stored)?;
-        tail.is_on_record = tail.continues && stored.contains_key(FOLLOWING);
+        tail.is_stored_as_followed = tail.continues && stored.contains_key(FOLLOWING);
         tail.close();
     }
     Ok(Some(tail))
@@ -194,17 +204,22 @@ impl Tail {
         let position = integer(POSITION).unwrap_or(0);
         let length = position.min(WINDOW as u64) as usize;
         let (begin, window) = (self.read_at(0, BEGIN_SIZE)?, self.read_at(position - length as u64, length)?);
+
         if position == 0 {
             self.continues = integer(CREATED) == self.created_us;
             return Ok(());
         }
+
         if window.len() < length
             || !hex::encode(&begin).starts_with(text(BEGIN))
             || integer(CRC).is_some_and(|crc| crc != checksum(&window))
         {
             return Ok(());
         }
-        (self.position, self.buffer, self.taken) = (position - length as u64, window, length);
+
+        self.position = position - length as u64;
+        self.buffer = window;
+        self.taken = length;
         self.record = integer(RECORD).unwrap_or(0);
         self.was_drained = true;
         self.continues = true;
@@ -219,9 +234,9 @@ impl Tail {
     }
 
     fn set_begin(&mut self, begin: Vec<u8>) {
-        self.cutter = Cutter::new(
+        self.splitter = RecordSplitter::new(
             mark(&begin).map(|(encoding, _)| encoding).or(self.format.encoding),
-            self.cutter.quoted,
+            self.splitter.quoted,
         );
         self.begin = begin;
     }
@@ -232,36 +247,38 @@ impl Tail {
 
     /// Returns whether an earlier task has seen this very file, and has read nothing of it.
     pub(super) fn was_awaited(&self) -> bool {
-        self.is_on_record && self.consumed() == 0 && self.created_us.is_some()
+        self.is_stored_as_followed && self.consumed() == 0 && self.created_us.is_some()
     }
 
     /// Returns whether the file has been rotated away and fully read.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_finished(&self) -> bool {
         self.renamed && self.ended
     }
 
-    /// Returns its path if records were removed with the file.
+    /// Returns the file's path if unread records were removed with it.
     pub(super) fn lost_path(&self) -> Option<&std::path::Path> {
         self.is_cut_short.then_some(&*self.path)
     }
 
     /// Returns whether the file has been rotated away but has unread records.
-    pub(super) fn is_leaving(&self) -> bool {
+    pub(super) fn is_rotated_and_unread(&self) -> bool {
         self.renamed && !self.ended
     }
 
-    /// Takes the file's directory entry, if it still has one, and whether its name matches.
-    pub(super) fn look(&mut self, entry: Option<(&Path, &Metadata)>, named: bool) {
+    /// Updates the state from a listing. `entry` is the file's directory entry, if it still has one, and `named` tells
+    /// whether its name matches.
+    pub(super) fn update_from_listing(&mut self, entry: Option<(&Path, &Metadata)>, named: bool) {
         let stamp = entry.map(|(_, metadata)| (metadata.len(), metadata.ctime(), metadata.ctime_nsec()));
         // File times are coarse, so a file that changed a moment ago is read even if its stamp is the same.
         self.ended &= named && stamp == self.stamp && self.changed.elapsed() > QUIET;
-        (self.renamed, self.stamp) = (!named, stamp);
+        self.renamed = !named;
+        self.stamp = stamp;
         if let Some((path, _)) = entry {
             path.clone_into(&mut self.path);
         }
     }
 
-    /// Where reading resumes.
+    /// Returns the source offset at which reading resumes.
     pub(super) fn offset(&self) -> OffsetMap {
         let mut offset = OffsetMap::new();
         offset.insert(POSITION.to_owned(), self.consumed().into());
@@ -274,11 +291,12 @@ impl Tail {
             CRC.to_owned(),
             checksum(&self.buffer[self.taken.saturating_sub(WINDOW)..self.taken]).into(),
         );
+
         if let Some(columns) = &self.columns {
             offset.insert(SEPARATOR.to_owned(), char::from(columns.separator).to_string().into());
             offset.insert(COLUMNS.to_owned(), json!(columns.names));
         }
-        if !self.is_over() {
+        if !self.is_finished() {
             offset.insert(FOLLOWING.to_owned(), self.path.to_string_lossy().into());
             offset.extend(self.created_us.map(|time| (CREATED.to_owned(), time.into())));
         }
@@ -299,17 +317,19 @@ impl Tail {
                 self.ended = !self.fill()?;
                 continue;
             };
+
             let start = self.taken;
             self.taken += with_end;
             let (before, bytes) = self.buffer[..start + length].split_at(start);
-            // The late terminator of a line that was already returned.
+            // Skip the terminator of a line that was already returned without it.
             if bytes.is_empty()
                 && self.record > 0
-                && !before.ends_with(self.cutter.line_feed())
-                && self.buffer[..self.taken].ends_with(self.cutter.line_feed())
+                && !before.ends_with(self.splitter.line_feed())
+                && self.buffer[..self.taken].ends_with(self.splitter.line_feed())
             {
                 continue;
             }
+
             self.record += 1;
             match self.parse(bytes) {
                 Ok(Some(value)) => return Ok(Some((value, None))),
@@ -334,8 +354,8 @@ impl Tail {
             ));
         }
 
-        let text = self.cutter.read(bytes).ok_or_else(|| {
-            let name = self.cutter.encoding.name();
+        let text = self.splitter.read(bytes).ok_or_else(|| {
+            let name = self.splitter.encoding.name();
             Error::data(format!(
                 "it is not valid {name}: name the file's encoding in charset, such as windows-1252"
             ))
@@ -365,53 +385,62 @@ impl Tail {
                 || self.changed.elapsed() >= if self.is_growing { QUIET_WHILE_GROWING } else { QUIET })
     }
 
-    /// The length of the buffered record after `skip` bytes, without and with its terminator.
+    /// The length of the buffered record after `skip` bytes, without and with its terminator. The rest of a complete
+    /// file is a record even without a terminator.
     fn cut(&self, skip: usize) -> Option<(usize, usize)> {
         let rest = &self.buffer[self.taken + skip..];
-        self.cutter.cut(rest, self.separators()).or_else(|| {
-            (!rest.is_empty() && self.is_complete())
-                .then(|| (self.cut_terminated(rest).unwrap_or(rest.len()).min(rest.len()), rest.len()))
-        })
+        if let Some(lengths) = self.splitter.cut(rest, self.separators()) {
+            return Some(lengths);
+        }
+        if rest.is_empty() || !self.is_complete() {
+            return None;
+        }
+        let length = self.cut_terminated(rest).unwrap_or(rest.len()).min(rest.len());
+        Some((length, rest.len()))
     }
 
     /// The length that the record would have if a line feed followed.
     fn cut_terminated(&self, bytes: &[u8]) -> Option<usize> {
-        Some(self.cutter.cut(&[bytes, self.cutter.line_feed()].concat(), self.separators())?.0)
+        Some(self.splitter.cut(&[bytes, self.splitter.line_feed()].concat(), self.separators())?.0)
     }
 
-    /// Reads more, from the start if the file was overwritten. Returns false at its end.
+    /// Reads more bytes into the buffer, starting over if the file was overwritten. Returns false at the end of the
+    /// file.
     fn fill(&mut self) -> Result<bool> {
         if !self.open()? {
             self.is_cut_short = self.renamed && !self.was_drained;
             return Ok(false);
         }
+
         let dropped = self.taken.saturating_sub(WINDOW);
         self.buffer.drain(..dropped);
-        (self.position, self.taken) = (self.position + dropped as u64, self.taken - dropped);
+        self.position += dropped as u64;
+        self.taken -= dropped;
         if self.buffer.len() > RECORD_MAX {
             let (record, path) = (self.record + 1, self.path.display());
             return Err(Error::fatal(format!(
                 "record {record} of {path} is longer than 64 MiB: is a quotation mark missing?"
             )));
         }
+
+        // The start of the file and the end of the buffer are read again, to notice if the file was overwritten.
         let overlap = self.buffer.len().saturating_sub(WINDOW);
         let read = self.read_at(self.position + overlap as u64, READ_SIZE.max(self.buffer.len()))?;
         let begin = self.read_at(0, BEGIN_SIZE)?;
         let Some(new) = read.strip_prefix(&self.buffer[overlap..]).filter(|_| begin.starts_with(&self.begin))
         else {
-            (self.position, self.taken, self.record, self.columns) = (0, 0, 0, None);
-            (self.was_drained, self.is_growing) = (false, false);
-            self.buffer.clear();
-            self.begin.clear();
+            self.rewind();
             // An inode that was reused under another name is not this file.
             return Ok(!self.renamed);
         };
+
         if new.is_empty() {
             self.was_drained = !self.buffer.is_empty();
             return Ok(false);
         }
         self.buffer.extend_from_slice(new);
-        (self.changed, self.is_growing) = (Instant::now(), self.was_drained);
+        self.changed = Instant::now();
+        self.is_growing = self.was_drained;
         if self.consumed() == 0 {
             self.taken = mark(&self.buffer).map_or(0, |(_, length)| length);
         }
@@ -419,26 +448,37 @@ impl Tail {
         Ok(true)
     }
 
-    /// Finds the header among the first buffered records, and consumes everything above the rows.
+    /// Forgets everything that was read, so that reading starts again at the beginning of the file.
+    fn rewind(&mut self) {
+        self.position = 0;
+        self.taken = 0;
+        self.record = 0;
+        self.columns = None;
+        self.was_drained = false;
+        self.is_growing = false;
+        self.buffer.clear();
+        self.begin.clear();
+    }
+
+    /// Finds the header among the first buffered records, and consumes everything above the rows. Returns false if
+    /// more records are needed.
     fn find_columns(&mut self) -> Result<bool> {
         let (mut ends, mut first) = (vec![0], Vec::new());
-        while first.len() < FIRST
+        while first.len() < SAMPLE_RECORDS
             && let Some((length, with_end)) = self.cut(ends[first.len()])
         {
             let start = ends[first.len()];
-            first.push(
-                self.cutter
-                    .encoding
-                    .decode_without_bom_handling(&self.buffer[self.taken + start..][..length])
-                    .0
-                    .into_owned(),
-            );
+            let bytes = &self.buffer[self.taken + start..][..length];
+            let (text, _) = self.splitter.encoding.decode_without_bom_handling(bytes);
+            first.push(text.into_owned());
             ends.push(start + with_end);
         }
-        if first.is_empty() || first.len() < FIRST && !self.ended {
+
+        if first.is_empty() || first.len() < SAMPLE_RECORDS && !self.ended {
             return Ok(false);
         }
-        let found = Columns::find(&self.format, &first, first.len() < FIRST && !self.renamed);
+
+        let found = Columns::find(&self.format, &first, first.len() < SAMPLE_RECORDS && !self.renamed);
         let Some((columns, above)) = found.map_err(|error| error.within(self.path.display()))? else {
             return Ok(false);
         };

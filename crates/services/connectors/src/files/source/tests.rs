@@ -225,7 +225,7 @@ async fn a_followed_file_that_vanishes_while_no_task_runs_is_a_warning() {
             let warnings = reading.task.warnings.list();
             assert_eq!(warnings.len(), warning_count, "{pattern} {lines:?}: {warnings:?}");
             assert!(
-                warnings.iter().all(|one| one.message.contains("app.log\" has been removed")),
+                warnings.iter().all(|warning| warning.message.contains("app.log\" has been removed")),
                 "{warnings:?}"
             );
             reading

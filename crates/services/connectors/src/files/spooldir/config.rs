@@ -128,16 +128,17 @@ pub(super) struct Settings {
     pub(super) key_schema: Option<SchemaRef>,
     pub(super) value_schema: Option<SchemaRef>,
     pub(super) timestamp_field: Option<String>,
-    /// Each with whether it reads a time zone.
+    /// The date patterns, each with whether it reads a time zone.
     pub(super) date_formats: Vec<(DateFormat, bool)>,
     pub(super) zone: Zone,
     pub(super) config: Config,
 }
 
 impl Settings {
-    /// An error begins with the name of its setting.
+    /// Reads the settings. The message of an error begins with the name of the faulty setting.
     pub(super) fn of(kind: Kind, config: &Config) -> Result<Self> {
         Directory::of(config)?;
+
         let has_schemas = matches!(kind, Kind::Csv | Kind::Json);
         let schema_setting = |name: &str| if has_schemas { config.string(name) } else { "" };
         let schema = |name: &str| {
@@ -148,6 +149,7 @@ impl Settings {
         if has_schemas && value_schema.is_none() && !config.boolean("schema.generation.enabled") {
             return Err(Error::config("value.schema: set it, or set schema.generation.enabled=true"));
         }
+
         let mode = config.string("timestamp.mode").to_ascii_uppercase();
         let timestamp_field = (mode == "FIELD").then(|| schema_setting("timestamp.field").to_owned());
         let logical = |name: &String| value_schema.as_ref()?.fields().get(name)?.logical();
@@ -156,18 +158,19 @@ impl Settings {
                 "timestamp.mode: FIELD needs timestamp.field to name a Timestamp field of value.schema",
             ));
         }
+
         let charset = if kind == Kind::Csv { "csv.file.charset" } else { "file.charset" };
         let encoding = |name: &str| {
             Encoding::for_label(name.as_bytes())
                 .ok_or_else(|| Error::config(format!("{charset}: {name} is not an encoding")))
         };
         let format = |pattern: &String| {
-            Ok((
-                DateFormat::parse(pattern)?,
-                pattern.split('\'').step_by(2).any(|letters| letters.contains(['X', 'Z', 'z'])),
-            ))
+            // Every second piece is outside quotes, where letters are pattern symbols.
+            let has_zone = pattern.split('\'').step_by(2).any(|letters| letters.contains(['X', 'Z', 'z']));
+            Ok((DateFormat::parse(pattern)?, has_zone))
         };
         let patterns = if has_schemas { config.list("parser.timestamp.date.formats") } else { &[] };
+
         Ok(Self {
             kind,
             topic: config.string("topic").into(),
@@ -206,10 +209,12 @@ fn parse_schema(text: &str) -> std::result::Result<SchemaRef, String> {
     let fields = fields.map(|(name, field)| {
         Ok((name.as_str(), field_schema(field).map_err(|why| format!("the field {name} {why}"))?))
     });
+
     if !node["type"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("struct")) {
         return Err("its type must be STRUCT".to_owned());
     }
-    Ok(described(Schema::structure(fields.collect::<std::result::Result<Vec<_>, String>>()?), &node).into())
+    Ok(with_attributes(Schema::structure(fields.collect::<std::result::Result<Vec<_>, String>>()?), &node)
+        .into())
 }
 
 fn field_schema(node: &Json) -> std::result::Result<Schema, String> {
@@ -229,7 +234,8 @@ fn field_schema(node: &Json) -> std::result::Result<Schema, String> {
             ));
         }
     };
-    let mut schema = described(schema, node);
+
+    let mut schema = with_attributes(schema, node);
     if let Some(default) = Some(&node["defaultValue"]).filter(|default| !default.is_null()) {
         let text = default.as_str().map_or_else(|| default.to_string(), str::to_owned);
         schema.default = Some(
@@ -240,7 +246,8 @@ fn field_schema(node: &Json) -> std::result::Result<Schema, String> {
     Ok(schema)
 }
 
-fn described(schema: Schema, node: &Json) -> Schema {
+/// Adds the optionality, name, version, documentation and parameters of a schema's JSON.
+fn with_attributes(schema: Schema, node: &Json) -> Schema {
     let text = |value: &Json| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     Schema {
         optional: node["isOptional"] == true,

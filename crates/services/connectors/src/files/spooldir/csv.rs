@@ -1,4 +1,5 @@
-//! Splits text into rows. Unlike the `csv` crate, it reports a quote that is not closed, and tells `""` from an empty cell.
+//! Splits text into rows. Unlike the `csv` crate, this reader reports a quote that is not closed, and tells `""` from
+//! an empty cell.
 
 use connect::{Config, Error, Result};
 
@@ -33,6 +34,8 @@ impl Csv {
         while lines < config.size("csv.skip.lines").max(named.is_some().into()) && text.line()?.is_some() {
             lines += 1;
         }
+
+        // Peeking loads the next chunk if the skipped lines used up the sample.
         text.peek()?;
         Ok(Self {
             separator: code("csv.separator.char")
@@ -66,14 +69,20 @@ impl Csv {
     }
 
     fn row(&mut self) -> Result<Cells> {
-        let (mut cells, mut cell, mut is_open, mut was_quoted) = (Vec::new(), Vec::new(), false, false);
+        let mut cells = Vec::new();
+        let mut cell = Vec::new();
+        let mut is_open = false;
+        let mut was_quoted = false;
+
         for _ in 0..ROW_MAX {
+            // Every line ending, and the end of the file, counts as a line feed.
             let byte = match self.text.byte()? {
                 None if is_open => return Err(Error::data("a quote is not closed")),
                 Some(b'\r') => self.text.skip(b'\n').map(|_| b'\n')?,
                 byte => byte.unwrap_or(b'\n'),
             };
             self.lines += usize::from(byte == b'\n');
+
             let is_quote = Some(byte) == self.quote;
             if Some(byte) == self.escape
                 && let Some(next) =
@@ -82,6 +91,7 @@ impl Csv {
                 self.text.byte()?;
                 cell.push(next);
             } else if is_quote && is_open {
+                // A doubled quote stands for one quote. A single quote closes the cell.
                 is_open = self.text.skip(byte)?;
                 cell.extend(is_open.then_some(byte));
             } else if is_quote
@@ -89,7 +99,8 @@ impl Csv {
                 && (cell.is_empty() || self.trims_before_quote && cell.iter().all(|byte| *byte == b' '))
             {
                 cell.clear();
-                (is_open, was_quoted) = (true, true);
+                is_open = true;
+                was_quoted = true;
             } else if !is_open && (byte == self.separator || byte == b'\n') {
                 let is_null = cell.is_empty() && self.nulls[usize::from(was_quoted)];
                 cells.push((!is_null).then(|| String::from_utf8_lossy(&cell).into_owned()));

@@ -17,7 +17,7 @@ use crate::common::sql_datetime;
 #[derive(Clone)]
 pub(super) struct SpoolFile {
     pub(super) path: PathBuf,
-    /// Relative to the input directory.
+    /// The path relative to the input directory.
     pub(super) name: String,
     length: u64,
     /// Milliseconds since the epoch.
@@ -26,15 +26,17 @@ pub(super) struct SpoolFile {
     headers: Headers,
 }
 
+/// The length and the modification time in milliseconds, which change when a file is written.
 fn version(metadata: &Metadata) -> (u64, i64) {
     (metadata.len(), metadata.mtime() * 1000 + metadata.mtime_nsec() / 1_000_000)
 }
 
 impl SpoolFile {
     fn new(path: PathBuf, name: String, (length, modified): (u64, i64)) -> Self {
-        let (mut headers, text) = (Headers::default(), |part: Option<&std::ffi::OsStr>| {
+        let text = |part: Option<&std::ffi::OsStr>| {
             SchemaAndValue::new(Schema::string(), &*part.unwrap_or_default().to_string_lossy())
-        });
+        };
+        let mut headers = Headers::default();
         headers.add("file.name", text(path.file_name()));
         headers.add("file.name.without.extension", text(path.file_stem()));
         headers.add("file.path", text(Some(path.as_os_str())));
@@ -45,6 +47,7 @@ impl SpoolFile {
         if let Some((relative, _)) = name.rsplit_once('/') {
             headers.add("file.relative.path", SchemaAndValue::new(Schema::string(), relative));
         }
+
         let partition = Arc::new(OffsetMap::from_iter([("fileName".to_owned(), name.as_str().into())]));
         Self { path, name, length, modified, partition, headers }
     }
@@ -111,6 +114,7 @@ impl Directory {
                 "finished.path: it must differ from input.path, or the moved files would be read again",
             ));
         }
+
         let pattern = Regex::new(&format!("^(?:{})$", config.string("input.file.pattern")));
         Ok(Self {
             input,
@@ -136,7 +140,8 @@ impl Directory {
         })
     }
 
-    /// Returns the new files that have not changed since the last scan, so that one that is being written is left alone.
+    /// Returns the new files that have not changed since the last scan, so that a file which is still being written is
+    /// left alone.
     pub(super) fn scan(&mut self) -> Result<VecDeque<SpoolFile>> {
         let (mut folders, mut seen, mut files) = (vec![self.input.clone()], HashMap::new(), Vec::new());
         while let Some(folder) = folders.pop() {
@@ -149,21 +154,18 @@ impl Directory {
                 let entry = entry.map_err(failed("list", &folder))?;
                 let path = entry.path();
                 if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                    folders.extend(
-                        Some(path).filter(|path| {
-                            self.is_recursive && *path != self.finished && *path != self.errors
-                        }),
-                    );
+                    if self.is_recursive && path != self.finished && path != self.errors {
+                        folders.push(path);
+                    }
                     continue;
                 }
+
                 let name = path.strip_prefix(&self.input).unwrap_or(&path).to_string_lossy().into_owned();
-                let Some(metadata) = self
-                    .takes(&entry.file_name().to_string_lossy(), &name)
-                    .then(|| fs::metadata(&path).ok())
-                    .flatten()
-                else {
+                if !self.takes(&entry.file_name().to_string_lossy(), &name) {
                     continue;
-                };
+                }
+                let Ok(metadata) = fs::metadata(&path) else { continue };
+
                 let age = metadata.modified().ok().and_then(|time| time.elapsed().ok()).unwrap_or_default();
                 let before = self.seen.get(&name).filter(|(known, _)| *known == version(&metadata));
                 let is_ready = metadata.is_file() && before.is_some() && age >= self.minimum_age;
@@ -174,24 +176,28 @@ impl Directory {
                 seen.insert(name, (version(&metadata), is_ready));
             }
         }
+
         self.seen = seen;
-        let compare = |one: &SpoolFile, other: &SpoolFile, attribute: &String| {
-            let order = match attribute {
-                _ if attribute.starts_with("Name") => one.name.cmp(&other.name),
-                _ if attribute.starts_with("Length") => one.length.cmp(&other.length),
-                _ => one.modified.cmp(&other.modified),
-            };
-            if attribute.ends_with("Desc") { order.reverse() } else { order }
-        };
-        files.sort_unstable_by(|one, other| {
-            self.order.iter().fold(std::cmp::Ordering::Equal, |order, attribute| {
-                order.then(compare(one, other, attribute))
-            })
-        });
+        files.sort_unstable_by(|left, right| self.compare(left, right));
         Ok(files.into())
     }
 
-    /// Office programs keep a lock file beside an open document.
+    /// Orders two files by `files.sort.attributes`.
+    fn compare(&self, left: &SpoolFile, right: &SpoolFile) -> std::cmp::Ordering {
+        let mut order = std::cmp::Ordering::Equal;
+        for attribute in &self.order {
+            let ascending = match attribute {
+                _ if attribute.starts_with("Name") => left.name.cmp(&right.name),
+                _ if attribute.starts_with("Length") => left.length.cmp(&right.length),
+                _ => left.modified.cmp(&right.modified),
+            };
+            order = order.then(if attribute.ends_with("Desc") { ascending.reverse() } else { ascending });
+        }
+        order
+    }
+
+    /// Whether this task reads a file. Names that begin with `~$` are the lock files that office programs keep beside
+    /// an open document.
     fn takes(&self, file_name: &str, name: &str) -> bool {
         self.pattern.is_match(file_name)
             && !file_name.starts_with("~$")
@@ -202,12 +208,10 @@ impl Directory {
         match &*self.policy {
             _ if !file.is_unchanged() => Ok(()),
             "MOVE" => self.move_into(file, &self.finished).map(drop),
-            "MOVEBYDATE" => self
-                .move_into(
-                    file,
-                    &self.finished.join(sql_datetime::write_date(file.modified.div_euclid(86_400_000))),
-                )
-                .map(drop),
+            "MOVEBYDATE" => {
+                let date = sql_datetime::write_date(file.modified.div_euclid(86_400_000));
+                self.move_into(file, &self.finished.join(date)).map(drop)
+            }
             "DELETE" => fs::remove_file(&file.path).map_err(failed("delete", &file.path)),
             _ => Ok(()),
         }
@@ -217,12 +221,14 @@ impl Directory {
         self.move_into(file, &self.errors)
     }
 
-    /// An earlier file of the same name is kept, and this one gets a number. Within the input directory, a file stays where it is, because under
-    /// another name it would be read again.
+    /// Moves a file into a directory, and returns its new path. If the name is taken, the moved file gets a number. If
+    /// the directory is the input directory, the file stays where it is, because under another name it would be read
+    /// again.
     fn move_into(&self, file: &SpoolFile, folder: &Path) -> Result<PathBuf> {
         if folder == self.input {
             return Ok(file.path.clone());
         }
+
         let first = folder.join(if self.keeps_path {
             &file.name
         } else {
@@ -235,6 +241,7 @@ impl Directory {
             }
             target = first.with_added_extension(number.to_string());
         }
+
         path_policy::check(&target)?;
         let moved = fs::create_dir_all(target.parent().unwrap_or(folder)).and_then(|()| {
             match fs::rename(&file.path, &target) {

@@ -17,7 +17,7 @@ pub(super) struct Elf {
 struct Fields {
     schema: SchemaRef,
     count: usize,
-    /// As in the logs of Exchange.
+    /// Whether commas separate the fields, as in the logs of Exchange.
     has_commas: bool,
 }
 
@@ -33,6 +33,7 @@ fn field_schema(name: &str) -> Schema {
     schema.optional().parameter("logField", name)
 }
 
+/// Parses the names in a `#Fields` directive. A log with `date` and `time` also gets the field `datetime`.
 fn schema(directive: &str) -> Result<Fields> {
     let has_commas = directive.contains(',');
     let names: Vec<_> = if has_commas {
@@ -40,6 +41,7 @@ fn schema(directive: &str) -> Result<Fields> {
     } else {
         directive.split_whitespace().collect()
     };
+
     let fields = names
         .iter()
         .map(|name| (name.replace(['(', '-'], "_").replace(')', "").to_lowercase(), field_schema(name)));
@@ -47,6 +49,7 @@ fn schema(directive: &str) -> Result<Fields> {
     let schema = Schema::structure(
         fields.chain(has_time.then(|| ("datetime".to_owned(), Schema::timestamp().optional()))),
     );
+
     if schema.fields().len() < names.len() + usize::from(has_time) {
         return Err(Error::data("#Fields has a name twice"));
     }
@@ -57,14 +60,18 @@ fn schema(directive: &str) -> Result<Fields> {
     })
 }
 
-/// Reads a cell in quotes, unless the text only begins with a quote.
+/// Reads a cell in quotes, and returns it with the rest of the text. Returns `None` unless the quotes enclose the
+/// whole cell.
 fn quoted(text: &str, separator: char) -> Option<(String, &str)> {
     let (mut rest, mut cell) = (text.strip_prefix('"')?, String::new());
     loop {
         let (part, after) = rest.split_once('"')?;
         cell += part;
         match after.strip_prefix('"') {
-            Some(next) => (rest, cell) = (next, cell + "\""),
+            Some(next) => {
+                cell.push('"');
+                rest = next;
+            }
             None => return (after.is_empty() || after.starts_with(separator)).then_some((cell, after)),
         }
     }
@@ -84,25 +91,25 @@ fn cells(line: &str, separator: char) -> Vec<String> {
 }
 
 fn entry(line: &str, Fields { schema, count, has_commas }: &Fields) -> Result<SchemaAndValue> {
-    let cells = cells(
-        line,
-        if *has_commas {
-            ','
-        } else if line.contains('\t') {
-            '\t'
-        } else {
-            ' '
-        },
-    );
+    let separator = if *has_commas {
+        ','
+    } else if line.contains('\t') {
+        '\t'
+    } else {
+        ' '
+    };
+    let cells = cells(line, separator);
     if cells.len() != *count {
         return Err(Error::data(format!("the entry has {} fields, but #Fields names {count}", cells.len())));
     }
+
     let values = cells.iter().zip(schema.fields().iter()).map(|(cell, (name, field))| match &**cell {
         "-" | "" => Ok(Value::Null),
         cell => parse(cell, field, &[], Zone::default())
             .map_err(|error| error.within(format!("the field {name}"))),
     });
     let mut values = values.collect::<Result<Vec<_>>>()?;
+
     if schema.fields().len() > *count {
         let value = |name| schema.fields().index_of(name).map(|index| &values[index]);
         values.push(match (value("date"), value("time")) {

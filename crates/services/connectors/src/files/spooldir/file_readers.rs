@@ -3,7 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::path::Path;
 
-use connect::{Error, Result, SchemaAndValue};
+use connect::{Config, Error, Result, SchemaAndValue};
 
 use super::config::{Kind, Settings};
 use super::csv::{self, Cells, Csv};
@@ -16,7 +16,7 @@ use crate::common::json::JsonValues;
 const EMPTY_ROWS_MAX: usize = 100_000;
 
 pub(super) struct Item {
-    /// Counts [`Items::unit`].
+    /// The item's number in the file, in the unit that [`Items::unit`] names.
     pub(super) number: usize,
     pub(super) content: Content,
 }
@@ -44,7 +44,7 @@ impl Item {
         }
     }
 
-    /// For a dead letter.
+    /// Returns the item as text, for a dead letter.
     pub(super) fn text(&self) -> String {
         match &self.content {
             Content::Cells(cells) => serde_json::Value::from(cells.clone()).to_string(),
@@ -61,16 +61,33 @@ enum Source {
     Json(JsonValues),
     Avro(Box<AvroReader>),
     Elf(Elf),
-    /// Everything is in `ready`.
+    /// All items are already in `Items::ready`.
     Memory,
 }
 
 pub(super) struct Items {
+    /// The items that have been read ahead.
     ready: VecDeque<Item>,
     source: Source,
+    /// What messages call an item: a line, a row, a value or a record.
     unit: &'static str,
     count: usize,
     columns: Vec<String>,
+}
+
+/// Reads all rows of a workbook's sheet, except those that `csv.skip.lines` skips.
+fn workbook_rows(input: Input, config: &Config) -> Result<VecDeque<Item>> {
+    let mut rows =
+        spreadsheets::workbook::rows(&input.whole()?, config.optional("excel.sheet")).map_err(Error::data)?;
+    rows.retain(|(number, _)| *number > config.size("csv.skip.lines"));
+
+    let [empty_is_null, _] = csv::nulls(config);
+    let cell = |text: String| if empty_is_null && text.is_empty() { None } else { Some(text) };
+    let item = |(number, row): (usize, Vec<String>)| Item {
+        number,
+        content: Content::Cells(row.into_iter().map(cell).collect()),
+    };
+    Ok(rows.into_iter().map(item).collect())
 }
 
 impl Items {
@@ -82,30 +99,13 @@ impl Items {
         let setting = if settings.kind == Kind::Csv { "csv.file.charset" } else { "file.charset" };
         let text = |input: Input| input.text(settings.encoding, Some(setting));
         let is_workbook = settings.kind == Kind::Csv && spreadsheets::workbook::is_workbook(&input.start);
+
         let (ready, source, unit) = match settings.kind {
             Kind::Binary => {
                 (in_memory(vec![Content::Bytes(input.whole()?.into())]), Source::Memory, "record")
             }
             Kind::Lines => (VecDeque::new(), Source::Lines(text(input)?), "line"),
-            Kind::Csv if is_workbook => {
-                let mut rows = spreadsheets::workbook::rows(&input.whole()?, config.optional("excel.sheet"))
-                    .map_err(Error::data)?;
-                rows.retain(|(number, _)| *number > config.size("csv.skip.lines"));
-                let [is_null, _] = csv::nulls(config);
-                let cells = |cells: Vec<String>| {
-                    Content::Cells(
-                        cells
-                            .into_iter()
-                            .map(|cell| Some(cell).filter(|cell| !is_null || !cell.is_empty()))
-                            .collect(),
-                    )
-                };
-                (
-                    rows.into_iter().map(|(number, row)| Item { number, content: cells(row) }).collect(),
-                    Source::Memory,
-                    "row",
-                )
-            }
+            Kind::Csv if is_workbook => (workbook_rows(input, config)?, Source::Memory, "row"),
             Kind::Csv => (VecDeque::new(), Source::Csv(Csv::new(text(input)?, config)?), "line"),
             Kind::Json | Kind::SchemalessJson => {
                 let values = JsonValues::new(text(input)?, settings.kind == Kind::Json)?;
@@ -116,6 +116,7 @@ impl Items {
             }
             Kind::Elf => (VecDeque::new(), Source::Elf(Elf::new(text(input)?)), "line"),
         };
+
         let mut items = Self { ready, source, unit, count: 0, columns: Vec::new() };
         if settings.kind == Kind::Csv {
             items.find_columns(settings)?;
@@ -132,12 +133,18 @@ impl Items {
         Ok(items)
     }
 
+    /// Names the columns of a table, from its header row or by their positions. A header is consumed with all rows
+    /// above it.
     fn find_columns(&mut self, settings: &Settings) -> Result<()> {
         while self.ready.len() < spreadsheets::SAMPLE
             && let Some(item) = self.read()?
         {
-            self.ready.extend((!self.ready.is_empty() || !item.is_empty_row()).then_some(item));
+            // Empty rows above the table are dropped.
+            if !self.ready.is_empty() || !item.is_empty_row() {
+                self.ready.push_back(item);
+            }
         }
+
         let texts = |item: &Item| -> Vec<String> {
             match &item.content {
                 Content::Cells(cells) => cells.iter().map(|cell| cell.clone().unwrap_or_default()).collect(),
@@ -145,14 +152,16 @@ impl Items {
             }
         };
         if !settings.config.boolean("csv.first.row.as.header") {
-            let in_memory = if matches!(self.source, Source::Memory) { usize::MAX } else { 1 };
-            let width = self.ready.iter().take(in_memory).map(|item| texts(item).len()).max().unwrap_or(0);
+            let rows_to_measure = if matches!(self.source, Source::Memory) { usize::MAX } else { 1 };
+            let width =
+                self.ready.iter().take(rows_to_measure).map(|item| texts(item).len()).max().unwrap_or(0);
             self.columns = match &settings.value_schema {
                 Some(schema) => schema.fields().iter().map(|(name, _)| name.to_string()).collect(),
                 None => (1..=width).map(|number| format!("column{number:02}")).collect(),
             };
             return Ok(());
         }
+
         let sample: Vec<_> = self
             .ready
             .iter()
@@ -166,6 +175,7 @@ impl Items {
             spreadsheets::header(&sample)
         };
         let Some((number, names)) = sample.get(index) else { return Ok(()) };
+
         if !spreadsheets::has_evident_titles(&sample, index) {
             return Err(Error::data(format!(
                 "{unit} {first} may be a title or the header, because {unit} {number} has more cells; set csv.skip.lines to {above} if it is a title, or to {none} if not",
@@ -178,6 +188,7 @@ impl Items {
         if index > 0 {
             tracing::info!("the header is {} {number}; the text above it is skipped", self.unit);
         }
+
         let index = self.ready.partition_point(|item| item.number < *number);
         // Empty cells at the end of the header count if their columns have data.
         let (mut names, widest) =
@@ -188,6 +199,7 @@ impl Items {
         };
         self.columns = names.iter().enumerate().map(name).collect();
         self.ready.drain(..=index);
+
         let mut seen = HashSet::new();
         match self.columns.iter().find(|name| !seen.insert(*name)) {
             Some(twice) => {
@@ -206,8 +218,10 @@ impl Items {
         self.unit
     }
 
-    /// A row of empty cells is a record, except at the end of the file, where spreadsheets pad the table with them.
+    /// Returns the next item. A row of empty cells is a record, except at the end of the file, where spreadsheets pad
+    /// the table with such rows.
     pub(super) fn next(&mut self) -> Result<Option<Item>> {
+        // Empty rows are held back until a row with content follows.
         if self.ready.front().is_none_or(Item::is_empty_row)
             && self.ready.iter().rev().all(Item::is_empty_row)
         {

@@ -22,7 +22,7 @@ pub(super) struct Rows {
     columns: IndexSet<String>,
     /// For the key and the value: the schema, and the column of each of its fields.
     parts: Option<[(SchemaRef, Vec<Option<usize>>); 2]>,
-    /// Of records that are not structs.
+    /// The schema of records that are not structs.
     plain: SchemaRef,
 }
 
@@ -45,7 +45,7 @@ impl Rows {
         Ok(rows)
     }
 
-    /// The first pass. Without a schema, it collects the members of JSON objects.
+    /// Checks an item in the first pass. Without a schema, this collects the members of JSON objects instead.
     pub(super) fn check(&mut self, item: &Item, settings: &Settings) -> Result<()> {
         match &item.content {
             Content::Text(json) if settings.kind == Kind::Json && settings.value_schema.is_none() => {
@@ -66,6 +66,7 @@ impl Rows {
         if self.columns.is_empty() {
             return Ok(());
         }
+
         let config = &settings.config;
         let ignores_case = settings.kind == Kind::Csv && !config.boolean("csv.case.sensitive.field.names");
         let folded: HashMap<_, _> = self
@@ -75,6 +76,7 @@ impl Rows {
             .filter(|_| ignores_case)
             .map(|(index, name)| (name.to_lowercase(), index))
             .collect();
+
         let part = |given: &Option<SchemaRef>, names: &mut dyn Iterator<Item = &String>, setting: &str| {
             let generated = || {
                 Schema::structure(names.map(|name| (name.as_str(), Schema::string().optional())))
@@ -88,12 +90,15 @@ impl Rows {
             let columns: Vec<_> = schema.fields().iter().map(|(name, _)| column(name)).collect();
             (schema, columns)
         };
+
         let key = part(
             &settings.key_schema,
             &mut config.list("schema.generation.key.fields").iter(),
             "schema.generation.key.name",
         );
         let value = part(&settings.value_schema, &mut self.columns.iter(), "schema.generation.value.name");
+
+        // Every field of the key needs a column, and so does at least one field of the value.
         let absent = key.0.fields().iter().zip(&key.1).find(|(_, column)| column.is_none());
         let unmatched = value.0.fields().iter().next().filter(|_| value.1.iter().all(Option::is_none));
         if let Some((name, _)) = absent.map(|(field, _)| field).or(unmatched) {
@@ -155,6 +160,7 @@ impl Rows {
             });
             Struct::of(schema.clone(), values.collect::<Result<_>>()?)
         };
+
         let (key, value) = (build(key)?, build(value)?);
         let timestamp = match settings.timestamp_field.as_ref().and_then(|name| value.get(name)) {
             Some(Value::Timestamp(time @ 0..)) => Some(*time),
@@ -173,6 +179,7 @@ impl Rows {
     }
 }
 
+/// Parses a cell as a value of this schema. `formats` and `zone` apply to dates and times.
 pub(super) fn parse(
     text: &str,
     schema: &Schema,
@@ -186,12 +193,13 @@ pub(super) fn parse(
                 if *has_zone { time } else { zone.to_epoch(time.saturating_mul(1000)).div_euclid(1000) }
             })
         };
-        // A year of two digits means another order of day, month and year.
+        // Only a year of four digits counts as ISO 8601. With two digits, the order of day, month and year may differ.
         let is_iso = trimmed.as_bytes().get(4) == Some(&b'-');
         formats.iter().find_map(read).or_else(|| {
             sql_datetime::read_timestamp(trimmed, zone).filter(|_| is_iso).map(sql_datetime::to_ms)
         })
     };
+
     let value = match (schema.logical(), &schema.kind) {
         (Some(Logical::Decimal(scale)), _) => {
             trimmed.parse::<Decimal>().ok().and_then(|number| number.rescaled(scale)).map(Value::from)
@@ -220,6 +228,7 @@ pub(super) fn parse(
         }
         _ => Some(text.into()),
     };
+
     value.ok_or_else(|| {
         Error::data(format!(
             "'{trimmed:.60}' is not a valid {}",

@@ -52,7 +52,9 @@ impl Spool {
             assert!(started.elapsed() < testkit::timeout(), "{until} does not appear");
             let records = task.poll().await?;
             store(&self.offsets, &records, &self.context);
-            values.extend(records.iter().map(|one| one.record.value.value.to_string().replace("Struct", "")));
+            values.extend(
+                records.iter().map(|record| record.record.value.value.to_string().replace("Struct", "")),
+            );
             task.commit(
                 &self
                     .offsets
@@ -208,7 +210,7 @@ async fn a_bad_file_sends_nothing_unless_errors_are_tolerated() {
             .await
             .unwrap()
             .iter()
-            .map(|one| one.record.value.value.to_string())
+            .map(|record| record.record.value.value.to_string())
             .collect::<Vec<_>>(),
         ["Struct{a=4,b=5}", "Struct{a=6}"]
     );
