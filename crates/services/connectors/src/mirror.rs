@@ -69,13 +69,16 @@ async fn admin(config: &Config, cluster: &str) -> Result<client::Admin> {
     Ok(options.admin().await?)
 }
 
-/// Creates a compacted topic with one partition in a cluster, unless it exists. `setting` has its replication factor.
+/// Creates a compacted topic with one partition, unless it exists. `cluster` is the prefix of the cluster's settings,
+/// and `setting` names the setting with the replication factor.
 async fn create_compacted(config: &Config, cluster: &str, name: &str, setting: &str) -> Result<()> {
-    let (target, mut replicas) = (admin(config, cluster).await?, config.int(setting) as i16);
+    let target = admin(config, cluster).await?;
+    let mut replicas = config.int(setting) as i16;
     if !config.originals().contains_key(setting) {
         replicas =
             replicas.min(target.describe_cluster().await?.brokers.len().try_into().unwrap_or(i16::MAX));
     }
+
     let topic = client::admin::NewTopic::new(name)
         .partitions(1)
         .replication_factor(replicas)

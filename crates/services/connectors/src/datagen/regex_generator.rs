@@ -3,7 +3,7 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-use super::value_generator::Dice;
+use super::value_generator::SeededRng;
 
 /// The limit for the length of generated text, and for the size of a character class.
 pub(super) const LENGTH_MAX: u64 = 1 << 24;
@@ -28,12 +28,12 @@ pub(super) fn literal(text: &str) -> Vec<Piece> {
     text.chars().map(|one| Piece { atom: Atom::Characters(vec![one]), least: 1, most: 1 }).collect()
 }
 
-pub(super) fn generate(pieces: &[Piece], dice: &mut Dice, text: &mut String) {
+pub(super) fn generate(pieces: &[Piece], rng: &mut SeededRng, text: &mut String) {
     for Piece { atom, least, most } in pieces {
-        for _ in 0..least + dice.below(most - least + 1) {
+        for _ in 0..least + rng.below(most - least + 1) {
             match atom {
-                Atom::Characters(all) => text.extend(all.get(dice.below(all.len() as u64) as usize)),
-                Atom::Group(all) => generate(&all[dice.below(all.len() as u64) as usize], dice, text),
+                Atom::Characters(all) => text.extend(all.get(rng.below(all.len() as u64) as usize)),
+                Atom::Group(all) => generate(&all[rng.below(all.len() as u64) as usize], rng, text),
             }
         }
     }

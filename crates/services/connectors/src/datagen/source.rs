@@ -13,7 +13,7 @@ use connect::{
 };
 use tokio::time::Instant;
 
-use super::value_generator::{Dice, Shape};
+use super::value_generator::{SeededRng, Shape};
 
 const fn key(name: &'static str, kind: Type, doc: &'static str) -> ConfigKey {
     ConfigKey::new(name, kind, Importance::High, doc)
@@ -66,9 +66,9 @@ impl Connector for Generator {
         match given[..] {
             [] => validation
                 .error("quickstart", "One of quickstart, schema.string and schema.filename must be set"),
-            [one] => {
-                if let Err(error) = shape(one, &validation.value(one).unwrap_or_default()) {
-                    validation.error(one, error.to_string());
+            [setting] => {
+                if let Err(error) = shape(setting, &validation.value(setting).unwrap_or_default()) {
+                    validation.error(setting, error.to_string());
                 }
             }
             [_, other, ..] => validation
@@ -94,12 +94,17 @@ impl Connector for Generator {
     }
 }
 
-/// Avro's parser allows comments in a schema. Their line breaks remain, for the positions in error messages.
+/// Replaces the comments that Avro's parser allows in a schema by spaces. Line breaks remain, so that the
+/// positions in error messages stay right.
 fn without_comments(schema: &str) -> std::borrow::Cow<'_, str> {
     let strings_and_comments =
         regex::Regex::new(r#"(?s)"(?:[^"\\]|\\.)*"|//[^\n]*|/\*.*?\*/"#).expect("the pattern is valid");
     strings_and_comments.replace_all(schema, |found: &regex::Captures<'_>| {
-        if found[0].starts_with('"') { found[0].to_owned() } else { found[0].replace(|one| one != '\n', " ") }
+        if found[0].starts_with('"') {
+            found[0].to_owned()
+        } else {
+            found[0].replace(|character| character != '\n', " ")
+        }
     })
 }
 
@@ -130,6 +135,7 @@ fn shape(setting: &str, value: &str) -> Result<(Shape, Option<String>)> {
             .map_err(|error| wrong(&error))?,
         _ => value.to_owned(),
     };
+
     let schema = serde_json::from_str(&without_comments(&schema))
         .map_err(|error| wrong(&format!("invalid JSON: {error}")))?;
     Ok((Shape::read(&schema).map_err(|error| wrong(&error))?, None))
@@ -142,12 +148,16 @@ struct GeneratorTask {
     key: Option<String>,
     interval: Duration,
     seed: u64,
-    made: u64,
+    /// The number of records generated so far, also by earlier runs of this task.
+    generated: u64,
+    /// The value of `generated` at which the task stops.
     end: Option<u64>,
+    /// When the next record is due.
     due: Option<Instant>,
     partition: Arc<OffsetMap>,
 }
 
+/// The field of the source offset with the number of generated records.
 const COUNT: &str = "iteration";
 
 /// The batch size when there is no interval between records.
@@ -167,19 +177,24 @@ impl SourceTask for GeneratorTask {
         if let Some(key) = self.key.as_deref().filter(|key| shape.schema().fields().get(key).is_none()) {
             return Err(Error::config(format!("schema.keyfield: the records have no field {key}")));
         }
+
+        // Each task has its own offset and its own seed, so that tasks generate different records.
         let number = config.originals().get("task.id").cloned().unwrap_or_default();
         let partition = OffsetMap::from_iter([("task.id".to_owned(), number.as_str().into())]);
-        self.made = context.offset(&partition).and_then(|offset| offset.get(COUNT)?.as_u64()).unwrap_or(0);
+        self.generated =
+            context.offset(&partition).and_then(|offset| offset.get(COUNT)?.as_u64()).unwrap_or(0);
         self.seed = config.int("random.seed").cast_unsigned() ^ (number.parse::<u64>().unwrap_or(0) << 48);
+
         self.end = u64::try_from(config.int("iterations")).ok();
         self.interval = config.millis("max.interval");
         self.topic = config.string("kafka.topic").into();
-        (self.shape, self.partition) = (Some(shape), Arc::new(partition));
+        self.shape = Some(shape);
+        self.partition = Arc::new(partition);
         Ok(())
     }
 
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
-        let left = self.end.map_or(u64::MAX, |end| end.saturating_sub(self.made));
+        let left = self.end.map_or(u64::MAX, |end| end.saturating_sub(self.generated));
         if left == 0 {
             tokio::time::sleep(Duration::from_secs(1)).await;
             return Ok(Vec::new());
@@ -187,9 +202,10 @@ impl SourceTask for GeneratorTask {
         if self.interval.is_zero() {
             return (0..left.min(BATCH)).map(|_| self.next()).collect();
         }
+
         let now = Instant::now();
-        // Seeded by the record's number, so that a cancelled poll draws the same delay again.
-        let wait = Dice::new(self.seed ^ self.made).below(self.interval.as_millis() as u64 + 1);
+        // The delay is seeded by the record's number, so that a cancelled poll draws the same delay again.
+        let wait = SeededRng::new(self.seed ^ self.generated).below(self.interval.as_millis() as u64 + 1);
         let due = *self.due.get_or_insert(now + Duration::from_millis(wait));
         if due > now {
             tokio::time::sleep_until(due.min(now + Duration::from_secs(1))).await;
@@ -197,6 +213,7 @@ impl SourceTask for GeneratorTask {
                 return Ok(Vec::new());
             }
         }
+
         self.due = None;
         Ok(vec![self.next()?])
     }
@@ -205,9 +222,13 @@ impl SourceTask for GeneratorTask {
 impl GeneratorTask {
     fn next(&mut self) -> Result<SourceRecord> {
         let shape = self.shape.as_ref().ok_or_else(|| Error::fatal("the task was not started"))?;
-        let value = shape
-            .make(&mut Dice::new(self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ self.made), self.made)?;
-        self.made += 1;
+        // Each record has its own seed, so that a restarted task needs only the count to continue.
+        let value = shape.generate(
+            &mut SeededRng::new(self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ self.generated),
+            self.generated,
+        )?;
+        self.generated += 1;
+
         let key = self.key.as_deref().and_then(|name| {
             let schema = shape.schema().fields().get(name).cloned();
             Some(SchemaAndValue { schema, value: value.field(name)?.clone() })
@@ -222,7 +243,7 @@ impl GeneratorTask {
                 ..ConnectRecord::new(self.topic.clone(), value)
             },
             source_partition: self.partition.clone(),
-            source_offset: Some(OffsetMap::from_iter([(COUNT.to_owned(), self.made.into())])),
+            source_offset: Some(OffsetMap::from_iter([(COUNT.to_owned(), self.generated.into())])),
         })
     }
 }

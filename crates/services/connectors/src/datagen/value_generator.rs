@@ -6,10 +6,10 @@ use serde_json::Value as Json;
 
 use super::regex_generator::{self, Atom, LENGTH_MAX, Piece, literal};
 
-/// A seeded pseudo-random number generator.
-pub(super) struct Dice(u64);
+/// A seeded pseudo-random number generator (SplitMix64).
+pub(super) struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -57,21 +57,24 @@ enum Kind {
     Text,
     Bytes,
     Record(Vec<Shape>),
+    /// The shape of the items, and the half-open range of their number.
     Array(Box<Shape>, u64, u64),
+    /// The shape of the values, and the half-open range of their number.
     Map(Box<Shape>, u64, u64),
 }
 
+/// The generator for the values of one schema.
 pub(super) struct Shape {
     kind: Kind,
     choice: Choice,
     schema: SchemaRef,
 }
 
-fn wrong(what: impl std::fmt::Display) -> Error {
+fn invalid_schema(what: impl std::fmt::Display) -> Error {
     Error::config(what.to_string())
 }
 
-/// Parses a length: `{"min": 1, "max": 3}` or a number.
+/// Parses a length, `{"min": 1, "max": 3}` or a number, to a half-open range.
 fn length(properties: &Json) -> (u64, u64) {
     let length = &properties["length"];
     let exact = length.as_u64();
@@ -90,20 +93,24 @@ impl Shape {
     pub(super) fn read(json: &Json) -> Result<Self> {
         // For a union of null and a type, null is never generated.
         if let Some(types) = json.as_array() {
-            let one =
-                types.iter().find(|one| *one != "null").ok_or_else(|| wrong("a value that is only null"))?;
-            let shape = Self::read(one)?;
+            let member = types
+                .iter()
+                .find(|member| *member != "null")
+                .ok_or_else(|| invalid_schema("a value that is only null"))?;
+            let shape = Self::read(member)?;
             return Ok(Self { schema: (*shape.schema).clone().optional().into(), ..shape });
         }
+
         let name = json.as_str().or_else(|| json["type"].as_str());
-        // `{"type": {"type": "long", …}}`
+        // A type may be nested, as in `{"type": {"type": "long", …}}`.
         let Some(name) = name else {
             return if json["type"].is_null() {
-                Err(wrong(format!("{json} has no type")))
+                Err(invalid_schema(format!("{json} has no type")))
             } else {
                 Self::read(&json["type"])
             };
         };
+
         let properties = &json["arg.properties"];
         let mut choice = Choice::read(properties)?;
         let logical = json["logicalType"].as_str().unwrap_or_default();
@@ -138,87 +145,96 @@ impl Shape {
                 (Kind::Text, Schema::string())
             }
             "array" => {
-                let ((least, most), of) = (length(properties), Self::read(&json["items"])?);
+                let (least, most) = length(properties);
+                let of = Self::read(&json["items"])?;
                 let schema = Schema::array(of.schema.clone());
                 (Kind::Array(Box::new(of), least, most), schema)
             }
             "map" => {
-                let ((least, most), of) = (length(properties), Self::read(&json["values"])?);
+                let (least, most) = length(properties);
+                let of = Self::read(&json["values"])?;
                 let schema = Schema::map(Schema::string(), of.schema.clone());
                 (Kind::Map(Box::new(of), least, most), schema)
             }
-            "record" => {
-                let (mut names, mut shapes) = (Vec::new(), Vec::new());
-                for field in json["fields"].as_array().ok_or_else(|| wrong("a record must have fields"))? {
-                    let name = field["name"].as_str().ok_or_else(|| wrong(format!("{field} has no name")))?;
-                    shapes.push(
-                        Self::read(&field["type"]).map_err(|error| error.within(format!("field {name}")))?,
-                    );
-                    names.push(name.to_owned());
-                }
-                let fields = names.into_iter().zip(&shapes).map(|(name, shape)| (name, shape.schema.clone()));
-                let schema = Schema::structure(fields).named(
-                    match (json["namespace"].as_str(), json["name"].as_str()) {
-                        (Some(space), Some(name)) => format!("{space}.{name}"),
-                        (_, name) => name.unwrap_or("record").to_owned(),
-                    },
-                );
-                (Kind::Record(shapes), schema)
-            }
-            other => return Err(wrong(format!("values of type {other} cannot be generated"))),
+            "record" => Self::read_record(json)?,
+            other => return Err(invalid_schema(format!("values of type {other} cannot be generated"))),
         };
         Ok(Self { kind, choice, schema: schema.into() })
     }
 
-    /// Generates the value of the `turn`-th record.
-    pub(super) fn make(&self, dice: &mut Dice, turn: u64) -> Result<Value> {
-        let count = |dice: &mut Dice, least: u64, most: u64| least + dice.below(most.saturating_sub(least));
+    fn read_record(json: &Json) -> Result<(Kind, Schema)> {
+        let (mut names, mut shapes) = (Vec::new(), Vec::new());
+        for field in json["fields"].as_array().ok_or_else(|| invalid_schema("a record must have fields"))? {
+            let name =
+                field["name"].as_str().ok_or_else(|| invalid_schema(format!("{field} has no name")))?;
+            shapes.push(Self::read(&field["type"]).map_err(|error| error.within(format!("field {name}")))?);
+            names.push(name.to_owned());
+        }
+
+        let fields = names.into_iter().zip(&shapes).map(|(name, shape)| (name, shape.schema.clone()));
+        let schema =
+            Schema::structure(fields).named(match (json["namespace"].as_str(), json["name"].as_str()) {
+                (Some(space), Some(name)) => format!("{space}.{name}"),
+                (_, name) => name.unwrap_or("record").to_owned(),
+            });
+        Ok((Kind::Record(shapes), schema))
+    }
+
+    /// Generates the value for the record with this number.
+    pub(super) fn generate(&self, rng: &mut SeededRng, record_number: u64) -> Result<Value> {
+        let count =
+            |rng: &mut SeededRng, least: u64, most: u64| least + rng.below(most.saturating_sub(least));
         Ok(match (&self.kind, &self.choice) {
             (_, Choice::Options(options)) => {
-                let index = dice.below(options.len() as u64) as usize;
+                let index = rng.below(options.len() as u64) as usize;
                 self.of_json(options.get(index).unwrap_or(&Json::Null))?
             }
             (Kind::Record(fields), _) => {
-                let values = fields.iter().map(|field| field.make(dice, turn)).collect::<Result<_>>()?;
+                let values =
+                    fields.iter().map(|field| field.generate(rng, record_number)).collect::<Result<_>>()?;
                 Value::Struct(Struct::of(self.schema.clone(), values)?)
             }
             (Kind::Array(of, least, most), _) => Value::Array(
-                (0..count(dice, *least, *most)).map(|_| of.make(dice, turn)).collect::<Result<_>>()?,
+                (0..count(rng, *least, *most))
+                    .map(|_| of.generate(rng, record_number))
+                    .collect::<Result<_>>()?,
             ),
             (Kind::Map(of, least, most), _) => {
-                let entries = (0..count(dice, *least, *most))
-                    .map(|index| Ok((format!("key{index}"), of.make(dice, turn)?)));
+                let entries = (0..count(rng, *least, *most))
+                    .map(|index| Ok((format!("key{index}"), of.generate(rng, record_number)?)));
                 Value::map(entries.collect::<Result<Vec<_>>>()?)
             }
             (Kind::Text, Choice::Pattern(pieces)) => {
                 let mut text = String::new();
-                regex_generator::generate(pieces, dice, &mut text);
+                regex_generator::generate(pieces, rng, &mut text);
                 Value::String(text)
             }
             (_, Choice::Iteration { start, step, restart }) => {
-                let turn = i64::try_from(turn).unwrap_or(i64::MAX);
-                let turn = restart.map_or(turn, |restart| turn % ((restart - start) / step).max(1));
-                self.of_number(start.saturating_add(turn.saturating_mul(*step)) as f64)
+                let record_number = i64::try_from(record_number).unwrap_or(i64::MAX);
+                let record_number = restart
+                    .map_or(record_number, |restart| record_number % ((restart - start) / step).max(1));
+                self.of_number(start.saturating_add(record_number.saturating_mul(*step)) as f64)
             }
             (_, Choice::Range(low, high)) => {
-                let number = dice.between(*low, *high);
+                let number = rng.between(*low, *high);
                 self.of_number(if matches!(self.kind, Kind::Float | Kind::Double | Kind::Bytes) {
                     number
                 } else {
                     number.floor()
                 })
             }
-            (Kind::Boolean, Choice::Odds(odds)) => Value::Boolean(dice.between(0.0, 1.0) < *odds),
-            (Kind::Bytes, _) if self.schema.logical().is_some() => self.of_number(dice.between(0.0, 1.0)),
-            (Kind::Int, _) if self.schema.logical().is_some() => self.of_number(dice.below(1 << 15) as f64),
-            (Kind::Boolean, _) => Value::Boolean(dice.below(2) == 1),
-            (Kind::Float | Kind::Double, _) => self.of_number(dice.between(0.0, 1.0)),
-            (Kind::Int | Kind::Long, _) => self.of_number(dice.below(1 << 31) as f64),
-            (Kind::Text, _) => Value::String(format!("{:08x}", dice.below(1 << 32))),
-            (Kind::Bytes, _) => Value::from(dice.next().to_be_bytes().to_vec()),
+            (Kind::Boolean, Choice::Odds(odds)) => Value::Boolean(rng.between(0.0, 1.0) < *odds),
+            (Kind::Bytes, _) if self.schema.logical().is_some() => self.of_number(rng.between(0.0, 1.0)),
+            (Kind::Int, _) if self.schema.logical().is_some() => self.of_number(rng.below(1 << 15) as f64),
+            (Kind::Boolean, _) => Value::Boolean(rng.below(2) == 1),
+            (Kind::Float | Kind::Double, _) => self.of_number(rng.between(0.0, 1.0)),
+            (Kind::Int | Kind::Long, _) => self.of_number(rng.below(1 << 31) as f64),
+            (Kind::Text, _) => Value::String(format!("{:08x}", rng.below(1 << 32))),
+            (Kind::Bytes, _) => Value::from(rng.next().to_be_bytes().to_vec()),
         })
     }
 
+    /// Converts a number to a value of this shape's type.
     fn of_number(&self, number: f64) -> Value {
         match (self.schema.logical(), &self.kind) {
             (Some(Logical::Date), _) => Value::Date(number as i32),
@@ -235,6 +251,7 @@ impl Shape {
         }
     }
 
+    /// Converts an entry of `options` to a value of this shape's type.
     fn of_json(&self, json: &Json) -> Result<Value> {
         Ok(match (json, &self.kind) {
             (Json::Object(fields), Kind::Record(shapes)) => {
@@ -261,7 +278,7 @@ impl Shape {
             (Json::Number(number), _) => self.of_number(number.as_f64().unwrap_or(0.0)),
             (Json::String(text), Kind::Text) => Value::from(text.as_str()),
             (Json::Null, _) if self.schema.optional => Value::Null,
-            _ => return Err(wrong(format!("{json} is not a valid {}", self.schema.kind))),
+            _ => return Err(invalid_schema(format!("{json} is not a valid {}", self.schema.kind))),
         })
     }
 }
@@ -297,23 +314,25 @@ impl Choice {
             *most = end.saturating_sub(1 + longest - *most).max(*least);
         }
         if regex_generator::cost(&pieces) > LENGTH_MAX {
-            return Err(wrong("a string may have 16 million characters"));
+            return Err(invalid_schema("a string may have 16 million characters"));
         }
         Ok(Self::Pattern([literal(prefix), pieces, literal(suffix)].concat()))
     }
 
+    /// Reads `arg.properties`. If several constraints are given, the first in this order applies.
     fn read(properties: &Json) -> Result<Self> {
         if let Some(options) = properties["options"].as_array() {
             return Ok(Self::Options(options.clone()));
         }
         if let Some(pattern) = properties["regex"].as_str() {
             return regex_generator::parse(pattern).map(Self::Pattern).ok_or_else(|| {
-                wrong(format!("{pattern}: a pattern has characters, sets such as [a-z] or \\d, groups with |, and after each {{2}}, {{1,3}}, ?, + or *"))
+                invalid_schema(format!("{pattern}: a pattern has characters, sets such as [a-z] or \\d, groups with |, and after each {{2}}, {{1,3}}, ?, + or *"))
             });
         }
         if let Some(odds) = properties["odds"].as_f64() {
             return Ok(Self::Odds(odds));
         }
+
         let range = &properties["range"];
         if range.is_object() {
             return Ok(Self::Range(
@@ -321,6 +340,7 @@ impl Choice {
                 range["max"].as_f64().unwrap_or(2_147_483_648.0),
             ));
         }
+
         let iteration = &properties["iteration"];
         if iteration.is_object() {
             let step = iteration["step"].as_i64().filter(|step| *step != 0).unwrap_or(1);

@@ -15,13 +15,14 @@ pub(super) enum Login {
 }
 
 impl Login {
-    /// Refuses settings of which some would be ignored.
+    /// Reads the login. Refuses a combination of settings in which some would be ignored.
     pub(super) fn of(config: &Config) -> Result<Self> {
         let given = |name| config.optional(name).filter(|value| !value.is_empty());
         let [id, secret, token] = ["aws.access_key_id", "aws.secret_access_key", "aws.session_token"]
             .map(|name| config.string(name));
         let access_key =
             AccessKey::parse(id, secret, token).map_err(|error| Error::config(error.to_string()))?;
+
         let (kind, login) = match (given("connection.username"), given("api.key.value"), access_key) {
             (None, None, None) => ("NONE", Self::None),
             (Some(user), None, None) => {
@@ -47,6 +48,7 @@ impl Login {
                 ));
             }
         };
+
         if kind != "AWS" && given("aws.region").is_some() {
             return Err(Error::config("aws.region needs aws.access_key_id and aws.secret_access_key"));
         }

@@ -10,7 +10,7 @@ use super::http_client::Server;
 pub(super) struct DeletedIndices {
     /// The indices, aliases and data streams that were written since the last check.
     written: BTreeSet<String>,
-    /// By the name of the index itself, so an alias may move.
+    /// The UUID of each index, by the index's own name, so that moving an alias does not look like a deletion.
     uuids: HashMap<String, String>,
 }
 
@@ -21,7 +21,8 @@ impl DeletedIndices {
         }
     }
 
-    /// Returns those of the written indices that have another UUID than at an earlier check. A login that may only write gets none.
+    /// Returns the written indices that have another UUID than at an earlier check. With a login that may only write,
+    /// the result is empty.
     pub(super) async fn check(&mut self, server: &mut Server) -> Vec<String> {
         let mut deleted = Vec::new();
         for name in std::mem::take(&mut self.written) {

@@ -12,11 +12,11 @@ use crate::common::sql_datetime;
 #[derive(Clone, Copy)]
 pub(super) struct Style {
     pub(super) compact_maps: bool,
-    /// Whether a Date is text. The server would read its number of days as milliseconds.
+    /// Whether a Date is written as text. The server would read a number of days as milliseconds.
     pub(super) iso_dates: bool,
 }
 
-/// Returns one line of JSON. A string or bytes must hold a JSON object.
+/// Returns a record's value as one line of JSON. A string or bytes must hold a JSON object.
 pub(super) fn text(value: &Value, style: Style) -> Result<String> {
     let parsed = |json: Option<&str>| json.filter(|json| members(json).is_ok()).map(compact);
     let mut text = String::new();
@@ -54,8 +54,9 @@ fn write_object(
     Ok(())
 }
 
+/// Appends a value as JSON.
 fn write(text: &mut String, value: &Value, style: Style) -> Result<()> {
-    let scalar = match value {
+    let rest = match value {
         Value::Struct(fields) => {
             return write_object(
                 text,
@@ -99,11 +100,12 @@ fn write(text: &mut String, value: &Value, style: Style) -> Result<()> {
         Value::Timestamp(number) => number.to_string(),
         other => other.to_string(),
     };
-    text.push_str(&scalar);
+    text.push_str(&rest);
     Ok(())
 }
 
-/// Sets `@timestamp` from the first of `fields` that exists. Without one, a document that lacks it gets the record's.
+/// Sets `@timestamp` from the first of `fields` that exists. If none does, the document keeps its own `@timestamp`, or
+/// else gets the record's timestamp.
 pub(super) fn with_timestamp(document: String, fields: &[String], timestamp: Option<i64>) -> String {
     const NAME: &str = "@timestamp";
     let all = members(&document).unwrap_or_default();
@@ -112,6 +114,7 @@ pub(super) fn with_timestamp(document: String, fields: &[String], timestamp: Opt
             .find(|(name, value)| name == wanted && value.get() != "null")
             .map(|(_, value)| value.get().to_owned())
     };
+
     let Some(time) = fields
         .iter()
         .find_map(|field| find(field))
@@ -120,6 +123,7 @@ pub(super) fn with_timestamp(document: String, fields: &[String], timestamp: Opt
     else {
         return document;
     };
+
     let others = all
         .iter()
         .filter(|(name, _)| name != NAME)

@@ -15,7 +15,7 @@ const RESPONSE_MAX: usize = 256 << 20;
 
 pub(super) struct Server {
     client: Client,
-    /// The first is in use.
+    /// The URLs of the nodes. The first one is in use.
     urls: Vec<Url>,
     login: Login,
     compresses: bool,
@@ -24,7 +24,7 @@ pub(super) struct Server {
 
 pub(super) struct Response {
     pub(super) status: StatusCode,
-    /// A string if it is not JSON.
+    /// The body as JSON, or as a JSON string if it does not parse.
     pub(super) body: Json,
 }
 
@@ -115,7 +115,10 @@ impl Server {
         if !bytes.is_empty() {
             request = request.body(bytes);
         }
+
         let received = crate::common::http::fetch(self.login.authorize(request)?, RESPONSE_MAX).await;
+
+        // After a failure, the next request goes to another node.
         if !received.as_ref().is_ok_and(|(status, _)| !status.is_server_error()) {
             self.urls.rotate_left(1);
         }

@@ -10,7 +10,7 @@ use http_server::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use http_server::{Client, Method, StatusCode, encode_segment};
 
 use crate::common::config_keys::key;
-use crate::common::http::{Answer, Http};
+use crate::common::http::{Http, Response};
 
 pub(super) const KEYS: &[ConfigKey] = &[
     key("oauth2.token.url", Type::String, "The token endpoint.").default(""),
@@ -41,10 +41,12 @@ impl OAuth {
         if !config.string("auth.type").eq_ignore_ascii_case("oauth2") {
             return Ok(None);
         }
+
         let endpoint = Http::new(config.string("oauth2.token.url"), client.clone(), timeout)
             .map_err(|error| error.within("oauth2.token.url"))?;
         let [id, secret, scope] =
             ["id", "secret", "scope"].map(|name| config.string(&format!("oauth2.client.{name}")));
+
         let mut headers = HeaderMap::from_iter([(
             CONTENT_TYPE,
             HeaderValue::from_static("application/x-www-form-urlencoded"),
@@ -62,6 +64,7 @@ impl OAuth {
                 format!("Basic {login}").parse().expect("Base64 is valid in a header"),
             );
         }
+
         let property = config.string("oauth2.token.property").to_owned();
         Ok(Some(Self { endpoint, headers, form: form.into(), property, authorization: None }))
     }
@@ -73,27 +76,29 @@ impl OAuth {
         method: &Method,
         mut headers: HeaderMap,
         body: Bytes,
-    ) -> Result<Answer> {
+    ) -> Result<Response> {
         if let Some(known) = &self.authorization {
             headers.insert(AUTHORIZATION, known.clone());
-            let answer = http.send(method, &headers, body.clone()).await?;
-            if answer.status != StatusCode::UNAUTHORIZED {
-                return Ok(answer);
+            let response = http.send(method, &headers, body.clone()).await?;
+            if response.status != StatusCode::UNAUTHORIZED {
+                return Ok(response);
             }
         }
+
         let fresh = self.fetch().await.map_err(|error| error.within("cannot get a token"))?;
         headers.insert(AUTHORIZATION, self.authorization.insert(fresh).clone());
         http.send(method, &headers, body).await
     }
 
     async fn fetch(&self) -> Result<HeaderValue> {
-        let answer = self.endpoint.send(&Method::POST, &self.headers, self.form.clone()).await?;
-        match answer.status.as_u16() {
+        let response = self.endpoint.send(&Method::POST, &self.headers, self.form.clone()).await?;
+        match response.status.as_u16() {
             200..300 => {}
-            429 | 500.. => return Err(Error::retriable(super::sink::describe(&answer))),
-            _ => return Err(Error::fatal(super::sink::describe(&answer))),
+            429 | 500.. => return Err(Error::retriable(super::sink::describe(&response))),
+            _ => return Err(Error::fatal(super::sink::describe(&response))),
         }
-        let json: serde_json::Value = serde_json::from_str(&answer.text).unwrap_or_default();
+
+        let json: serde_json::Value = serde_json::from_str(&response.text).unwrap_or_default();
         let header = json[&self.property].as_str().and_then(|token| format!("Bearer {token}").parse().ok());
         header.ok_or_else(|| {
             Error::fatal(format!("the response has no valid {} (oauth2.token.property)", self.property))

@@ -28,6 +28,7 @@ impl Replacements {
                 "" => vec![config.string(name)],
                 separator => config.string(name).split(separator).collect(),
             });
+
         if patterns == [""] && replacements == [""] {
             return Ok(Self::default());
         }
@@ -36,6 +37,7 @@ impl Replacements {
                 "regex.patterns and regex.replacements must have the same number of entries",
             ));
         }
+
         let rule = |(pattern, replacement): (&str, &str)| {
             let pattern =
                 Regex::new(pattern).map_err(|error| Error::config(format!("regex.patterns: {error}")))?;

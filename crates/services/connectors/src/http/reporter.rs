@@ -70,6 +70,7 @@ impl Reporter {
             }
             return Ok(Self::default());
         }
+
         let mut options = Secured::from(ProducerOptions::new(servers));
         crate::common::client_options::apply(config, &["reporter.producer."], |name, value| {
             options.set(name, value)
@@ -101,15 +102,19 @@ impl Topic {
         if name.is_empty() {
             return Ok(None);
         }
+
         let topic = NewTopic::new(&*name)
             .partitions(config.int(&setting("partitions")) as i32)
             .replication_factor(config.int(&setting("replication.factor")) as i16);
         let admin = Admin::of(producer.cluster().clone());
+
+        // Creating may be denied although the topic exists, so the list of topics decides.
         if let Some(Err(error)) = admin.create_topics(&[topic], false).await?.pop()
             && !admin.list_topics(true).await?.iter().any(|topic| **topic == *name)
         {
             return Err(Error::retriable(format!("cannot create the topic {name}: {error}")));
         }
+
         Ok(Some(Self {
             producer: producer.clone(),
             name,
@@ -125,6 +130,7 @@ impl Topic {
             text.to_owned()
         });
         let failed = |error| Error::fatal(format!("cannot write to {}: {error}", self.name));
+
         let mut deliveries = Vec::new();
         for record in records {
             let mut report = Record::new(&*self.name)
@@ -135,6 +141,7 @@ impl Topic {
             report.value = Some(value.clone());
             deliveries.push(self.producer.send(report).await.map_err(failed)?);
         }
+
         for delivery in deliveries {
             delivery.await.map_err(failed)?;
         }

@@ -20,7 +20,7 @@ use super::replacements::{self, Replacements};
 use super::reporter::Reporter;
 use super::{oauth, reporter};
 use crate::common::config_keys::{DEFAULTS, has_confluent_defaults, joined, key};
-use crate::common::http::{Answer, Http};
+use crate::common::http::{Http, Response};
 use crate::common::tls::{self, Trust};
 
 const KEYS: &[ConfigKey] = joined!(REQUESTS, replacements::KEYS, oauth::KEYS, reporter::KEYS);
@@ -150,27 +150,32 @@ struct HttpSinkTask {
     format: Format,
     skips_rejected: bool,
     warnings: connect::Warnings,
+    /// The ranges of statuses that are retried.
     retried: Vec<RangeInclusive<u16>>,
     url: String,
     /// The URL as errors show it.
     public_url: String,
+    /// The value of `behavior.on.null.values` in lower case. If it is empty, a tombstone is sent as null.
     on_null: String,
     method: Method,
     headers: HeaderMap,
-    /// The maximum number of records per request. `around` is the prefix, separator and suffix of a batch.
+    /// The maximum number of records per request.
     batch: usize,
-    around: Option<[String; 3]>,
+    /// The prefix, separator and suffix of a body.
+    framing: Option<[String; 3]>,
     retries: usize,
     backoff: Duration,
-    tries: usize,
-    /// The last offsets that the server accepted during an unfinished `put`, whose records are redelivered.
-    taken: BTreeMap<TopicPartition, i64>,
+    failed_attempts: usize,
+    /// The last offset of each partition that is done during an unfinished `put`. The worker delivers all records of
+    /// that `put` again.
+    accepted: BTreeMap<TopicPartition, i64>,
 }
 
 /// `request.body.format`.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Format {
     #[default]
+    /// A string is sent as it is, and any other value as JSON.
     ByValue,
     String,
     Json,
@@ -179,13 +184,9 @@ enum Format {
 fn status_ranges(text: &str) -> std::result::Result<Vec<RangeInclusive<u16>>, String> {
     let range = |item: &str| {
         let (first, last) = item.split_once('-').unwrap_or((item, item));
-        Some(
-            first.trim().parse().ok()?..=if last.trim().is_empty() {
-                999
-            } else {
-                last.trim().parse().ok()?
-            },
-        )
+        let first = first.trim().parse().ok()?;
+        let last = if last.trim().is_empty() { 999 } else { last.trim().parse().ok()? };
+        Some(first..=last)
     };
     let items = text.split(',').filter(|item| !item.trim().is_empty());
     items
@@ -207,6 +208,7 @@ fn client(config: &Config) -> Result<http_server::Client> {
         Trust::Signed(None) => tls::with_stores(stores)?,
         _ => return Err(Error::config("set either the https.ssl or the http.ssl settings")),
     };
+
     let login = (config.string("http.proxy.user"), config.string("http.proxy.password"));
     crate::common::http::client(tls, &crate::common::http::proxy_address(config, "http.proxy."), login)
 }
@@ -224,6 +226,7 @@ fn framing(config: &Config, format: Format, is_batched: bool) -> Option<[String;
             || config.originals().contains_key(key);
         if applies { config.string(key).replace("\\n", "\n") } else { String::new() }
     });
+
     match format {
         Format::ByValue if is_aiven && !is_batched => None,
         Format::Json if config.boolean("batch.json.as.array") => {
@@ -235,7 +238,7 @@ fn framing(config: &Config, format: Format, is_batched: bool) -> Option<[String;
 
 /// The outcome of a request.
 enum Outcome {
-    Taken,
+    Accepted,
     /// The server rejected the records themselves.
     Refused(Error),
 }
@@ -246,41 +249,44 @@ impl SinkTask for HttpSinkTask {
         let address = config.optional("http.url").or_else(|| config.optional("http.api.url"));
         let address = address.ok_or_else(|| Error::config("http.url is not set"))?;
         let client = client(config)?;
-        let patience = Duration::from_secs(u64::try_from(config.int("http.timeout")).unwrap_or(30));
+        let timeout = Duration::from_secs(u64::try_from(config.int("http.timeout")).unwrap_or(30));
+
         address.clone_into(&mut self.url);
         self.on_null = config.string("behavior.on.null.values").to_ascii_lowercase();
         if self.on_null.is_empty() && has_confluent_defaults(config) {
             "ignore".clone_into(&mut self.on_null);
         }
-        self.oauth = OAuth::of(config, &client, patience)?;
+
+        self.oauth = OAuth::of(config, &client, timeout)?;
         self.reporter = Reporter::of(config).await?;
         self.replacements = Replacements::of(config)?;
         self.warnings = config.warnings().clone();
         self.skips_rejected = !config.string("behavior.on.error").eq_ignore_ascii_case("fail");
         self.retried = status_ranges(config.string("retry.on.status.codes")).map_err(Error::config)?;
+
         self.format = match &*config.string("request.body.format").to_ascii_lowercase() {
             "string" => Format::String,
             "json" => Format::Json,
             _ if has_confluent_defaults(config) => Format::String,
-            // Patterns are written for the default of Confluent's connector.
+            // The patterns of `regex.patterns` are written for the default format of Confluent's connector.
             _ if !config.string("regex.patterns").is_empty() => Format::String,
             _ => Format::ByValue,
         };
-        self.http = Some(Http::new(
-            &address.replace("${key}", "key").replace("${topic}", "topic"),
-            client,
-            patience,
-        )?);
+
+        self.http =
+            Some(Http::new(&address.replace("${key}", "key").replace("${topic}", "topic"), client, timeout)?);
         self.public_url = self.http.as_ref().map(Http::public_address).unwrap_or_default();
         self.method = config.string("request.method").to_ascii_uppercase().parse().unwrap_or(Method::POST);
         self.headers = headers(config)?;
+
         let batching = config.boolean("batching.enabled");
         self.batch = match config.size("batch.max.size") {
             0 if batching => 500,
             0 => 1,
             size => size,
         };
-        self.around = framing(config, self.format, batching || self.batch > 1);
+        self.framing = framing(config, self.format, batching || self.batch > 1);
+
         self.retries = config.size("max.retries");
         self.backoff = config.millis("retry.backoff.ms");
         self.context = context;
@@ -292,12 +298,14 @@ impl SinkTask for HttpSinkTask {
     }
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let new =
-            |record: &&SinkRecord| self.taken.get(&record.origin).is_none_or(|taken| record.offset > *taken);
+        let new = |record: &&SinkRecord| {
+            self.accepted.get(&record.origin).is_none_or(|accepted| record.offset > *accepted)
+        };
         let records: Vec<_> = records.iter().filter(new).collect();
+
         let mut rest = &records[..];
         while let Some(first) = rest.first() {
-            if self.withholds(first) {
+            if self.is_withheld_tombstone(first) {
                 match self.on_null.as_str() {
                     "fail" => {
                         self.report(
@@ -309,40 +317,46 @@ impl SinkTask for HttpSinkTask {
                     "log" => tracing::warn!("skipping the tombstone at {}@{}", first.origin, first.offset),
                     _ => {}
                 }
-                self.take(first);
+                self.mark_done(first);
                 rest = &rest[1..];
                 continue;
             }
+
+            // A batch has consecutive records of one partition that go to one URL.
             let url = self.url_of(first);
             let joins = |record: &SinkRecord| {
-                record.origin == first.origin && !self.withholds(record) && self.url_of(record) == url
+                record.origin == first.origin
+                    && !self.is_withheld_tombstone(record)
+                    && self.url_of(record) == url
             };
-            let same = rest.iter().take(self.batch).take_while(|record| joins(record)).count();
-            let (batch, others) = rest.split_at(same);
+            let batch_length = rest.iter().take(self.batch).take_while(|record| joins(record)).count();
+            let (batch, others) = rest.split_at(batch_length);
+
             match self.send(batch).await? {
-                Outcome::Taken => self.take(batch[same - 1]),
+                Outcome::Accepted => self.mark_done(batch[batch_length - 1]),
                 // The response does not identify the bad record, so send each one alone.
-                Outcome::Refused(_) if same > 1 => {
+                Outcome::Refused(_) if batch_length > 1 => {
                     for record in batch {
                         if let Outcome::Refused(error) = self.send(&[record]).await? {
                             self.reject(record, error).await?;
                         }
-                        self.take(record);
+                        self.mark_done(record);
                     }
                 }
                 Outcome::Refused(error) => {
                     self.reject(first, error).await?;
-                    self.take(first);
+                    self.mark_done(first);
                 }
             }
             rest = others;
         }
-        self.taken.clear();
+
+        self.accepted.clear();
         Ok(())
     }
 
     async fn close(&mut self, _partitions: &[TopicPartition]) -> Result<()> {
-        self.taken.clear();
+        self.accepted.clear();
         Ok(())
     }
 }
@@ -357,6 +371,7 @@ fn headers(config: &Config) -> Result<HeaderMap> {
         headers.insert(name, value.trim().parse::<HeaderValue>().map_err(wrong)?);
         Ok(())
     };
+
     add(CONTENT_TYPE.as_str(), config.optional("http.headers.content.type").unwrap_or("application/json"))?;
     let separator = config.string("header.separator");
     let listed = config.list("http.headers.additional").iter().map(String::as_str);
@@ -366,6 +381,7 @@ fn headers(config: &Config) -> Result<HeaderMap> {
             pair.split_once(':').ok_or_else(|| Error::config(format!("{pair} is not name:value")))?;
         add(name, value)?;
     }
+
     if let Some(value) = config.optional("http.headers.authorization") {
         add(AUTHORIZATION.as_str(), value)?;
     }
@@ -395,16 +411,14 @@ impl HttpSinkTask {
         self.report(record, error).await
     }
 
-    fn withholds(&self, record: &SinkRecord) -> bool {
+    fn is_withheld_tombstone(&self, record: &SinkRecord) -> bool {
         !self.on_null.is_empty() && record.record.value.value.is_null()
     }
 
-    /// The key is percent-encoded, so that it stays one path segment or query value.
+    /// Returns the URL for a record. The key is percent-encoded, so that it stays one path segment or query value.
     fn url_of(&self, record: &SinkRecord) -> Result<String> {
-        let (url, key) = (
-            self.url.replace("${topic}", &http_server::encode_segment(&record.record.topic)),
-            &record.record.key.value,
-        );
+        let url = self.url.replace("${topic}", &http_server::encode_segment(&record.record.topic));
+        let key = &record.record.key.value;
         if !url.contains("${key}") {
             return Ok(url);
         }
@@ -415,9 +429,10 @@ impl HttpSinkTask {
         Ok(url.replace("${key}", &http_server::encode_segment(&text)))
     }
 
-    fn take(&mut self, record: &SinkRecord) {
+    /// Notes that a record was accepted or skipped, so that a retry of the `put` leaves it out.
+    fn mark_done(&mut self, record: &SinkRecord) {
         self.context.written(record);
-        self.taken.insert(record.origin.clone(), record.offset);
+        self.accepted.insert(record.origin.clone(), record.offset);
     }
 
     fn body(&self, records: &[&SinkRecord]) -> Result<Bytes> {
@@ -429,16 +444,20 @@ impl HttpSinkTask {
             .iter()
             .map(|record| self.replacements.apply(text(record), &record.record))
             .collect::<Result<Vec<_>>>()?;
-        Ok(match &self.around {
+        Ok(match &self.framing {
             None => texts.concat().into(),
             Some([prefix, separator, suffix]) => format!("{prefix}{}{suffix}", texts.join(separator)).into(),
         })
     }
 
+    /// Sends one request. A failure that may pass is a retriable error, until `max.retries` is used up.
     async fn send(&mut self, records: &[&SinkRecord]) -> Result<Outcome> {
-        let (Some(first), Some(last)) = (records.first(), records.last()) else { return Ok(Outcome::Taken) };
+        let (Some(first), Some(last)) = (records.first(), records.last()) else {
+            return Ok(Outcome::Accepted);
+        };
         let mut headers = self.headers.clone();
-        // A recreated topic repeats its offsets.
+
+        // The idempotency key includes the topic's id, because a recreated topic repeats its offsets.
         let topic_id = self
             .context
             .topic_identity(&first.origin.topic)
@@ -449,45 +468,51 @@ impl HttpSinkTask {
             "idempotency-key",
             key.parse().map_err(|_| Error::data(format!("{key} cannot be a header")))?,
         );
+
         let body = self.body(records)?;
         let url = self.url_of(first);
         let http = self.http.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
         if let Err(error) = url.and_then(|url| http.retarget(&url)) {
             return Ok(Outcome::Refused(error));
         }
+
         let response = match &mut self.oauth {
             Some(oauth) => oauth.send(http, &self.method, headers, body).await,
             None => http.send(&self.method, &headers, body).await,
         };
-        let with_url = |answer: &Answer| format!("{}: {}", self.public_url, describe(answer));
+
+        let with_url = |response: &Response| format!("{}: {}", self.public_url, describe(response));
         let (error, wait) = match response {
-            Ok(answer) if answer.status.is_success() => {
-                self.tries = 0;
-                self.reporter.result(records, &answer.text).await?;
-                return Ok(Outcome::Taken);
+            Ok(response) if response.status.is_success() => {
+                self.failed_attempts = 0;
+                self.reporter.result(records, &response.text).await?;
+                return Ok(Outcome::Accepted);
             }
-            Ok(answer) if self.retried.iter().any(|range| range.contains(&answer.status.as_u16())) => {
-                (with_url(&answer), answer.wait)
+            Ok(response) if self.retried.iter().any(|range| range.contains(&response.status.as_u16())) => {
+                (with_url(&response), response.wait)
             }
-            Ok(answer) => {
-                // These mean wrong credentials or a wrong URL, for which no record is at fault.
-                let settings = [
+            Ok(response) => {
+                // These statuses mean wrong credentials or a wrong URL, for which no record is at fault.
+                let configuration_errors = [
                     StatusCode::UNAUTHORIZED,
                     StatusCode::FORBIDDEN,
                     StatusCode::NOT_FOUND,
                     StatusCode::METHOD_NOT_ALLOWED,
                 ];
-                if answer.status.is_client_error() && !settings.contains(&answer.status) {
-                    return Ok(Outcome::Refused(Error::data(describe(&answer))));
+                if response.status.is_client_error() && !configuration_errors.contains(&response.status) {
+                    return Ok(Outcome::Refused(Error::data(describe(&response))));
                 }
-                return self.fail(records, with_url(&answer)).await;
+                return self.fail(records, with_url(&response)).await;
             }
             Err(error) if error.is_retriable() => (error.to_string(), None),
             Err(error) => return Err(error),
         };
-        self.tries += 1;
-        if self.tries > self.retries {
-            return self.fail(records, format!("{error}. {} attempts have failed", self.tries)).await;
+
+        self.failed_attempts += 1;
+        if self.failed_attempts > self.retries {
+            return self
+                .fail(records, format!("{error}. {} attempts have failed", self.failed_attempts))
+                .await;
         }
         self.context.timeout(wait.unwrap_or(self.backoff));
         Err(Error::retriable(error))
@@ -500,9 +525,9 @@ impl HttpSinkTask {
     }
 }
 
-pub(super) fn describe(answer: &Answer) -> String {
-    let separator = if answer.text.is_empty() { "" } else { ": " };
-    format!("the server responds {}{separator}{:.500}", answer.status, answer.text)
+pub(super) fn describe(response: &Response) -> String {
+    let separator = if response.text.is_empty() { "" } else { ": " };
+    format!("the server responds {}{separator}{:.500}", response.status, response.text)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `MirrorCheckpointConnector`: lets the source cluster's groups resume on the target cluster.
 //!
-//! Translated offsets go to the checkpoint topic, and optionally to the group itself, unless it has members
-//! on the target.
+//! Translated offsets go to the checkpoint topic. Optionally they are also committed for the group on the target
+//! cluster, unless the group has members there.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ pub(crate) const PLUGIN: Plugin = Plugin {
 
 struct Checkpoints;
 
-/// The settings of the two activities begin with these.
+/// The prefixes of the settings of the two activities: emitting checkpoints, and committing group offsets.
 const EMIT: &str = "emit.checkpoints";
 const SYNC: &str = "sync.group.offsets";
 
@@ -105,7 +105,7 @@ struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// In the format that Kafka's `RemoteClusterUtils` reads.
+    /// Encodes the checkpoint in the format that Kafka's `RemoteClusterUtils` reads.
     fn record(&self, topic: &str, group: &str, copy: &TopicPartition) -> SourceRecord {
         let key = [prefixed(group), prefixed(&copy.topic), copy.partition.0.to_be_bytes().to_vec()].concat();
         let value = [
@@ -115,6 +115,7 @@ impl Checkpoint {
             &prefixed(&self.metadata),
         ]
         .concat();
+
         let partition = [
             ("group", group.into()),
             ("topic", (*copy.topic).into()),
@@ -158,18 +159,19 @@ impl Connector for Checkpoints {
 
 #[derive(Default)]
 struct CheckpointTask {
-    followed: Option<Followed>,
+    checkpointer: Option<Checkpointer>,
     /// For checkpoints and for syncs, if enabled: the interval, and when the next is due.
     schedules: [Option<(Duration, Instant)>; 2],
     /// The last checkpoint of each group and mirrored partition.
     emitted: HashMap<(String, TopicPartition), Checkpoint>,
 }
 
-struct Followed {
+/// The clients and the rules with which the task translates group offsets.
+struct Checkpointer {
     config: Config,
     policy: Policy,
     groups: Vec<Regex>,
-    others: Vec<Regex>,
+    excluded_groups: Vec<Regex>,
     source: Admin,
     target: Admin,
     syncs: SyncReader,
@@ -180,10 +182,10 @@ impl SourceTask for CheckpointTask {
     async fn start(&mut self, _context: SourceTaskContext, config: &Config) -> Result<()> {
         self.schedules = [EMIT, SYNC]
             .map(|activity| interval_of(config, activity).map(|interval| (interval, Instant::now())));
-        self.followed = Some(Followed {
+        self.checkpointer = Some(Checkpointer {
             policy: Policy::of(config)?,
             groups: patterns(config.list("groups"))?,
-            others: excluded(config, "groups")?,
+            excluded_groups: excluded(config, "groups")?,
             syncs: SyncReader::open(config).await?,
             source: admin(config, "source.cluster.").await?,
             target: admin(config, "target.cluster.").await?,
@@ -205,15 +207,19 @@ impl SourceTask for CheckpointTask {
             tokio::time::sleep_until(next).await;
             return Ok(Vec::new());
         }
-        let followed = self.followed.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
-        let (checkpoints, topic, mut records) =
-            (followed.round(syncs).await?, checkpoint_topic(&followed.config), Vec::new());
+
+        let checkpointer =
+            self.checkpointer.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+        let checkpoints = checkpointer.translate_groups(syncs).await?;
+        let topic = checkpoint_topic(&checkpointer.config);
+        let mut records = Vec::new();
         for (key, checkpoint) in checkpoints.into_iter().filter(|_| emits) {
             if self.emitted.get(&key) != Some(&checkpoint) {
                 records.push(checkpoint.record(&topic, &key.0, &key.1));
                 self.emitted.insert(key, checkpoint);
             }
         }
+
         for (interval, due) in self.schedules.iter_mut().flatten().filter(|(_, due)| *due <= now) {
             *due = now.checked_add(*interval).unwrap_or(now + Duration::from_secs(u32::MAX.into()));
         }
@@ -221,22 +227,43 @@ impl SourceTask for CheckpointTask {
     }
 }
 
-impl Followed {
+impl Checkpointer {
     /// Translates the offsets of each group. With `syncs`, it also commits them.
-    async fn round(&mut self, syncs: bool) -> Result<Vec<((String, TopicPartition), Checkpoint)>> {
+    async fn translate_groups(&mut self, syncs: bool) -> Result<Vec<((String, TopicPartition), Checkpoint)>> {
         let any = |list: &[Regex], name: &str| list.iter().any(|pattern| pattern.is_match(name));
-        let here = self.target.list_groups(&[], &[]).await?;
-        let busy = |group: &str| {
-            let known = here.iter().find(|one| one.group_id == group);
-            known.is_some_and(|one| !matches!(one.state, Some(GroupState::Empty | GroupState::Dead) | None))
+        let target_groups = self.target.list_groups(&[], &[]).await?;
+        let has_members = |group: &str| {
+            let known = target_groups.iter().find(|listed| listed.group_id == group);
+            known.is_some_and(|listed| {
+                !matches!(listed.state, Some(GroupState::Empty | GroupState::Dead) | None)
+            })
         };
+
         let groups = self.source.list_consumer_groups(&[], &[]).await?;
         let names = groups.into_iter().map(|group| group.group_id);
         let followed: Vec<_> =
-            names.filter(|name| any(&self.groups, name) && !any(&self.others, name)).collect();
+            names.filter(|name| any(&self.groups, name) && !any(&self.excluded_groups, name)).collect();
         if followed.is_empty() {
             return Ok(Vec::new());
         }
+
+        let partitions = self.mirrored_partitions().await?;
+        let mut all = Vec::new();
+        if partitions.is_empty() {
+            return Ok(all);
+        }
+
+        self.syncs.catch_up().await.or_else(|error| offset_syncs::tolerate(error, self.config.warnings()))?;
+        for group in followed {
+            let checkpoints = self.translate_group(&group, &partitions, syncs && !has_members(&group)).await;
+            let checkpoints = checkpoints.map_err(|error| error.within(format!("group {group}")))?;
+            all.extend(checkpoints.into_iter().map(|(copy, checkpoint)| ((group.clone(), copy), checkpoint)));
+        }
+        Ok(all)
+    }
+
+    /// Returns the source partitions of the topics that have a copy on the target.
+    async fn mirrored_partitions(&mut self) -> Result<Vec<TopicPartition>> {
         let topics: Vec<Arc<str>> = self
             .source
             .list_topics(false)
@@ -245,29 +272,17 @@ impl Followed {
             .filter(|topic| self.policy.takes(topic))
             .collect();
         let copies = self.target.list_topics(true).await?;
+
         let mut partitions = Vec::new();
         for described in self.source.describe_topics(&topics).await?.into_iter().flatten() {
             if copies.iter().any(|copy| **copy == *self.policy.copy(&described.name)) {
-                let name = &described.name;
-                partitions.extend(
-                    described
-                        .partitions
-                        .iter()
-                        .map(|one| TopicPartition { topic: name.clone(), partition: one.index }),
-                );
+                for partition in &described.partitions {
+                    partitions
+                        .push(TopicPartition { topic: described.name.clone(), partition: partition.index });
+                }
             }
         }
-        let mut all = Vec::new();
-        if partitions.is_empty() {
-            return Ok(all);
-        }
-        self.syncs.catch_up().await.or_else(|error| offset_syncs::tolerate(error, self.config.warnings()))?;
-        for group in followed {
-            let checkpoints = self.follow(&group, &partitions, syncs && !busy(&group)).await;
-            let checkpoints = checkpoints.map_err(|error| error.within(format!("group {group}")))?;
-            all.extend(checkpoints.into_iter().map(|(copy, checkpoint)| ((group.clone(), copy), checkpoint)));
-        }
-        Ok(all)
+        Ok(partitions)
     }
 
     async fn reader(&self, cluster: &str, group: &str) -> Result<Consumer> {
@@ -276,33 +291,38 @@ impl Followed {
         Ok(options.map(|options| options.group_id(group).auto_commit(false)).build().await?)
     }
 
-    async fn follow(
+    /// Translates the committed offsets of one group. With `commits`, it also commits them on the target.
+    async fn translate_group(
         &mut self,
         group: &str,
         partitions: &[TopicPartition],
         commits: bool,
     ) -> Result<Vec<(TopicPartition, Checkpoint)>> {
-        let (there, here) =
+        let (source, target) =
             (self.reader("source.cluster.", group).await?, self.reader("target.cluster.", group).await?);
         let copy = |partition: &TopicPartition| TopicPartition {
             topic: self.policy.copy(&partition.topic).into(),
             partition: partition.partition,
         };
         let copies: Vec<_> = partitions.iter().map(copy).collect();
-        let (starts, ends) = (here.beginning_offsets(&copies).await?, here.end_offsets(&copies).await?);
-        let committed = there.committed(partitions).await?;
-        let current = if commits { here.committed(&copies).await? } else { Default::default() };
-        let (mut new, mut checkpoints) = (HashMap::new(), Vec::new());
+        let (starts, ends) = (target.beginning_offsets(&copies).await?, target.end_offsets(&copies).await?);
+        let committed = source.committed(partitions).await?;
+        let current = if commits { target.committed(&copies).await? } else { Default::default() };
+
+        let mut new = HashMap::new();
+        let mut checkpoints = Vec::new();
         for (partition, copy) in partitions.iter().zip(copies) {
             let Some(Some(read)) = committed.get(partition) else { continue };
             let identities = [
-                TopicIdentity::fetch(there.cluster(), &partition.topic).await?,
-                TopicIdentity::fetch(here.cluster(), &copy.topic).await?,
+                TopicIdentity::fetch(source.cluster(), &partition.topic).await?,
+                TopicIdentity::fetch(target.cluster(), &copy.topic).await?,
             ];
             let sync = self.syncs.syncs.get(partition).filter(|sync| sync.applies_to(&identities));
             let [start, end] =
                 [&starts, &ends].map(|offsets| offsets.get(&copy).map_or(0, |offset| offset.0));
-            // Without an offset, the group might start at the end of the copy.
+
+            // An offset that cannot be translated becomes the start of the copy. Without any offset, the group might
+            // start at the end, and miss records.
             let offset = sync
                 .and_then(|sync| sync.mapping.translate(read.offset.0))
                 .filter(|offset| (start..=end).contains(offset))
@@ -315,13 +335,15 @@ impl Followed {
                     metadata: read.metadata.to_string(),
                 },
             ));
-            // The group may already have consumed on the target. Its offset never moves back.
+
+            // The group may already have consumed on the target, and its offset there never moves back.
             if current.get(&copy).and_then(Option::as_ref).is_none_or(|current| current.offset.0 < offset) {
                 new.insert(copy, OffsetAndMetadata::new(offset.into()));
             }
         }
+
         if commits && !new.is_empty() {
-            here.commit_offsets(new).await?;
+            target.commit_offsets(new).await?;
         }
         Ok(checkpoints)
     }

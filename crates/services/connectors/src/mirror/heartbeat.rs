@@ -1,4 +1,5 @@
-//! `MirrorHeartbeatConnector`: a record each second to the topic `heartbeats`. Its copies show which flows work, and how far they lag.
+//! `MirrorHeartbeatConnector`: writes a record each second to the topic `heartbeats`. The copies of that topic show
+//! which flows work, and how far they lag.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +67,7 @@ impl Connector for Heartbeats {
 #[derive(Default)]
 struct HeartbeatTask {
     partition: Arc<OffsetMap>,
-    /// Both aliases, each after its length.
+    /// The key of each heartbeat: both cluster aliases, each after its length.
     key: Vec<u8>,
     interval: Duration,
     last: Option<Instant>,
@@ -91,6 +92,7 @@ impl SourceTask for HeartbeatTask {
             tokio::time::sleep(left.min(Duration::from_secs(1))).await;
             return Ok(Vec::new());
         }
+
         self.last = Some(Instant::now());
         let now = jiff::Timestamp::now().as_millisecond();
         // The value is the format's version, 0, and the time.

@@ -1,5 +1,6 @@
-//! The offset-syncs topic. A record has Kafka's key and value: a source partition, and its latest pair of offsets. Its header
-//! `ottla.runs` has the whole mapping, so that compaction loses none of it: `[SOURCE_ID, COPY_ID, [[upstream, downstream, length], …]]`.
+//! The offset-syncs topic. A record has the same key and value as in Kafka: a source partition, and its latest pair of
+//! offsets. The record's header `ottla.runs` has the whole mapping, so that compaction loses none of it: `[SOURCE_ID,
+//! COPY_ID, [[upstream, downstream, length], …]]`.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -19,7 +20,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct OffsetSync {
-    /// The source topic and its copy. Kafka's connector does not record them.
+    /// The identities of the source topic and of its copy, or `None` in a record of Kafka's connector.
     pub(super) identities: Option<[TopicIdentity; 2]>,
     pub(super) mapping: OffsetMapping,
 }
@@ -37,6 +38,7 @@ impl OffsetSync {
         let key = [prefixed(&partition.topic), partition.partition.0.to_be_bytes().to_vec()].concat();
         let value =
             [last.upstream, last.downstream].map(|first| (first + last.length - 1).to_be_bytes()).concat();
+
         let mut record = Record::new(topic).partition(0).key(key).value(value);
         record.headers.push(RecordHeader { key: RUNS.into(), value: Some(header.into()) });
         Some(record)
@@ -55,7 +57,12 @@ impl OffsetSync {
                 (None, vec![[i64::from_be_bytes(upstream), i64::from_be_bytes(downstream), 1]])
             }
         };
-        runs.iter().flatten().all(|number| (0..i64::MAX / 2).contains(number)).then_some(())?;
+
+        // The limit keeps sums of offsets and lengths from overflowing.
+        if !runs.iter().flatten().all(|number| (0..i64::MAX / 2).contains(number)) {
+            return None;
+        }
+
         let mapping = OffsetMapping(
             runs.into_iter()
                 .map(|[upstream, downstream, length]| Run { upstream, downstream, length })
@@ -103,17 +110,18 @@ pub(super) fn tolerate(error: Error, warnings: &Warnings) -> Result<()> {
 pub(super) struct SyncReader {
     consumer: Consumer,
     partition: TopicPartition,
-    /// By source partition.
+    /// The latest offset sync of each source partition.
     pub(super) syncs: HashMap<TopicPartition, OffsetSync>,
 }
 
 impl SyncReader {
     pub(super) async fn open(config: &Config) -> Result<Self> {
-        let ((cluster, topic), mut options) =
-            (location(config), client::Secured::from(ConsumerOptions::new("")));
+        let (cluster, topic) = location(config);
+        let mut options = client::Secured::from(ConsumerOptions::new(""));
         apply(config, &[cluster], |name, value| options.set(name, value))?;
         options.set("allow.auto.create.topics", "false")?;
         options.group.group_id = None;
+
         let mut consumer =
             options.map(|options| options.auto_offset_reset(AutoOffsetReset::Earliest)).build().await?;
         let partition = TopicPartition::new(topic, 0);
@@ -128,6 +136,7 @@ impl SyncReader {
         let ends = ends.await.map_err(|error| {
             Error::from(error).within(format!("cannot read {topic}, which a MirrorSourceConnector with the same offset-syncs.topic.location creates"))
         })?;
+
         while Some(&self.consumer.position(&self.partition).await?) < ends.get(&self.partition) {
             if started.elapsed() > READ_TIMEOUT {
                 return Err(Error::retriable(format!("reading {topic} has timed out")));
@@ -147,8 +156,8 @@ pub(super) struct SyncWriter {
 
 impl SyncWriter {
     pub(super) async fn open(config: &Config) -> Result<Self> {
-        let ((cluster, topic), mut options) =
-            (location(config), client::Secured::from(ProducerOptions::new("")));
+        let (cluster, topic) = location(config);
+        let mut options = client::Secured::from(ProducerOptions::new(""));
         apply(config, &[cluster], |name, value| options.set(name, value))?;
         Ok(Self { producer: options.build().await?, topic })
     }

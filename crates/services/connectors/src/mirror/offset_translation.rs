@@ -2,7 +2,7 @@
 //!
 //! Invariant: every record at or after a source offset has a copy at or after its translation, or is still to be copied.
 
-/// More runs are thinned out, the older ones more.
+/// The most runs in a mapping. Beyond that, runs are dropped, and the older ones more often.
 const RUNS_MAX: usize = 64;
 
 /// Records with consecutive offsets whose copies have consecutive offsets too.
@@ -18,7 +18,8 @@ pub(super) struct Run {
 pub(super) struct OffsetMapping(pub(super) Vec<Run>);
 
 impl OffsetMapping {
-    /// Adds a copied record. After a restart, it may have been copied before.
+    /// Adds a copied record. After a restart, the record may have been copied before, and the new copy replaces the
+    /// old one in the mapping.
     pub(super) fn add(&mut self, upstream: i64, downstream: i64) {
         let runs = &mut self.0;
         while runs.pop_if(|run| run.upstream >= upstream || run.downstream >= downstream).is_some() {}
@@ -29,15 +30,17 @@ impl OffsetMapping {
                 return;
             }
         }
+
         runs.push(Run { upstream, downstream, length: 1 });
         if runs.len() > RUNS_MAX {
-            // What a group would read twice without the run, relative to its lag.
+            // The run to drop is the one without which a group would read the fewest records twice, relative to its
+            // lag.
             let loss = |index: &usize| {
                 let (before, after) = (runs[index - 1], runs[index + 1]);
                 (after.downstream - before.downstream - before.length) as f64
                     / (downstream + 1 - after.downstream) as f64
             };
-            let least = (1..RUNS_MAX).min_by(|one, other| loss(one).total_cmp(&loss(other)));
+            let least = (1..RUNS_MAX).min_by(|left, right| loss(left).total_cmp(&loss(right)));
             runs.remove(least.expect("the range is not empty"));
         }
     }

@@ -16,7 +16,8 @@ pub(super) struct Policy {
     /// `IdentityReplicationPolicy`: only heartbeats and Connect's schemas get the source's alias as a prefix.
     keeps_names: bool,
     copies_heartbeats: bool,
-    /// An existing connector may lack the permissions for another topic.
+    /// Whether the topics with Connect's schemas are copied even if `topics` does not name them. A connector of 1.0
+    /// may lack the permissions for them.
     adds_schemas: bool,
 }
 
@@ -32,7 +33,7 @@ pub(super) fn excluded(config: &Config, subject: &str) -> Result<Vec<Regex>> {
     patterns(&["exclude", "blacklist"].map(|name| config.list(&format!("{subject}.{name}"))).concat())
 }
 
-/// Another class would name the copies differently.
+/// Accepts only Kafka's two policies, because another class would name the copies differently.
 pub(super) fn check_class(class: &str) -> std::result::Result<(), String> {
     match class.strip_prefix("org.apache.kafka.connect.mirror.").unwrap_or(class) {
         "DefaultReplicationPolicy" | "IdentityReplicationPolicy" => Ok(()),
@@ -67,7 +68,8 @@ impl Policy {
         !self.keeps_names || self.is_heartbeats(topic) || topic.contains(CONNECT_SCHEMAS_PREFIX)
     }
 
-    /// Whether this topic has schemas that the copied records may refer to. Only an alias in its name keeps it from circling.
+    /// Whether this topic has schemas that the copied records may refer to. A topic whose name shows that it has
+    /// already passed through the source is left out, or it would circle between the clusters.
     fn is_needed_for_schemas(&self, topic: &str) -> bool {
         let Some((aliases, _)) = topic.split_once(CONNECT_SCHEMAS_PREFIX) else { return false };
         let has_passed_source = aliases.contains(&format!("{}{}", self.source, self.separator));
@@ -80,6 +82,7 @@ impl Policy {
         let (separator, target) = (&self.separator, &self.target);
         let is_cycle = topic.starts_with(&format!("{target}{separator}"))
             || !separator.is_empty() && topic.contains(&format!("{separator}{target}{separator}"));
+
         let is_included = any(&self.include) || self.is_needed_for_schemas(topic);
         (is_included && !any(&self.exclude) || self.copies_heartbeats && self.is_heartbeats(topic))
             && !(is_cycle && !target.is_empty() && self.has_prefix(topic))

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::internal_topics::CONNECT_SCHEMAS_PREFIX;
 use client::Admin;
@@ -71,7 +72,7 @@ async fn topics(source: &Admin, policy: &Policy) -> Result<BTreeMap<Arc<str>, i3
 }
 
 /// Creates missing remote topics, adds missing partitions, and syncs topic configs. Returns the topics that can be copied.
-async fn follow(
+async fn sync_topics(
     config: &Config,
     source: &Admin,
     target: &Admin,
@@ -81,17 +82,19 @@ async fn follow(
     if config.boolean("sync.topic.acls.enabled") {
         super::topic_acls::sync(source, target, policy).await?;
     }
+
     let excluded = excluded(config, "config.properties")?;
-    let there: BTreeSet<_> = target.list_topics(true).await?.into_iter().collect();
+    let existing: BTreeSet<_> = target.list_topics(true).await?.into_iter().collect();
     let mut replicas = i16::try_from(config.int("replication.factor")).unwrap_or(i16::MAX);
     if !config.originals().contains_key("replication.factor")
         && target.describe_cluster().await?.brokers.len() == 1
     {
         replicas = 1;
     }
+
     let mut copied = BTreeMap::new();
     for (topic, partitions) in topics {
-        let followed = async {
+        let synced = async {
             let copy = policy.copy(topic);
             let entries = source.describe_config(ResourceType::Topic, topic, false).await?;
             let wanted = entries.into_iter().filter(|entry| {
@@ -99,19 +102,22 @@ async fn follow(
                     && !excluded.iter().any(|pattern| pattern.is_match(&entry.name))
             });
             let wanted: Vec<_> = wanted.filter_map(|entry| Some((entry.name, entry.value?))).collect();
-            if !there.contains(copy.as_str()) {
+
+            if !existing.contains(copy.as_str()) {
                 let new = NewTopic::new(&copy).partitions(*partitions).replication_factor(replicas);
                 let new = wanted.into_iter().fold(new, |new, (name, value)| new.config(name, value));
-                for made in target.create_topics(&[new], false).await? {
-                    made.map_err(|error| {
+                for created in target.create_topics(&[new], false).await? {
+                    created.map_err(|error| {
                         Error::from(error).within(format!("cannot create the topic {copy}"))
                     })?;
                 }
                 return Ok(());
             }
+
             let described = target.describe_topics(&[copy.as_str().into()]).await?;
-            let has = described.into_iter().next().transpose()?.map_or(0, |topic| topic.partitions.len());
-            if (has as i64) < i64::from(*partitions) {
+            let current_count =
+                described.into_iter().next().transpose()?.map_or(0, |topic| topic.partitions.len());
+            if (current_count as i64) < i64::from(*partitions) {
                 target.create_partitions(&copy, *partitions, &[]).await?;
             }
             if config.boolean("sync.topic.configs.enabled") && !wanted.is_empty() {
@@ -121,7 +127,8 @@ async fn follow(
             }
             Ok::<_, Error>(())
         };
-        match followed.await {
+
+        match synced.await {
             Ok(()) => {
                 copied.insert(topic.clone(), *partitions);
             }
@@ -132,6 +139,40 @@ async fn follow(
         }
     }
     Ok(copied)
+}
+
+/// Keeps the copies' partitions and configs in sync, until the tasks need other partitions.
+struct TopicWatcher {
+    context: ConnectorContext,
+    config: Config,
+    source: Admin,
+    target: Admin,
+    policy: Policy,
+    /// The selected topics with their partition counts, as of the current tasks.
+    known: BTreeMap<Arc<str>, i32>,
+    /// The topics among `known` that the current tasks copy.
+    copied: BTreeMap<Arc<str>, i32>,
+}
+
+impl TopicWatcher {
+    async fn run(self, interval: Duration) {
+        loop {
+            tokio::time::sleep(interval).await;
+            match self.refresh().await {
+                Ok(true) => {}
+                Ok(false) => return self.context.request_task_reconfiguration(),
+                Err(error) => tracing::warn!(%error, "cannot refresh the list of topics"),
+            }
+        }
+    }
+
+    /// Syncs the topics, and returns whether the current tasks still have the right partitions.
+    async fn refresh(&self) -> Result<bool> {
+        let now = topics(&self.source, &self.policy).await?;
+        Ok(now == self.known
+            && sync_topics(&self.config, &self.source, &self.target, &self.policy, &now).await?
+                == self.copied)
+    }
 }
 
 #[async_trait]
@@ -145,9 +186,11 @@ impl Connector for MirrorSource {
         if !config.boolean("enabled") {
             return Ok(Vec::new());
         }
+
         let policy = Policy::of(config)?;
         let (source, target) =
             (admin(config, "source.cluster.").await?, admin(config, "target.cluster.").await?);
+
         // Copying goes on without offset syncs, and the tasks report that.
         if config.boolean("emit.offset-syncs.enabled")
             && let Err(error) = offset_syncs::create_topic(config).await
@@ -155,12 +198,14 @@ impl Connector for MirrorSource {
         {
             return Err(error);
         }
+
         let known = topics(&source, &policy).await?;
-        let copied = follow(config, &source, &target, &policy, &known).await?;
+        let copied = sync_topics(config, &source, &target, &policy, &known).await?;
         let partitions: Vec<_> = copied
             .iter()
             .flat_map(|(topic, count)| (0..*count).map(move |partition| format!("{topic}:{partition}")))
             .collect();
+
         let count = tasks_max.min(partitions.len());
         let task = |number: usize| {
             let mut properties = config.originals().clone();
@@ -169,26 +214,20 @@ impl Connector for MirrorSource {
             properties
         };
         let tasks = (0..count).map(task).collect();
-        let Some(interval) = interval(config, "refresh.topics.interval.seconds") else { return Ok(tasks) };
-        let (context, config) = (self.context.clone(), config.clone());
-        let watcher = tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(interval).await;
-                let is_unchanged = async {
-                    let now = topics(&source, &policy).await?;
-                    Ok::<_, Error>(
-                        now == known && follow(&config, &source, &target, &policy, &now).await? == copied,
-                    )
-                };
-                match is_unchanged.await {
-                    Ok(true) => {}
-                    Ok(false) => return context.request_task_reconfiguration(),
-                    Err(error) => tracing::warn!(%error, "cannot refresh the list of topics"),
-                }
+
+        if let Some(interval) = interval(config, "refresh.topics.interval.seconds") {
+            let watcher = TopicWatcher {
+                context: self.context.clone(),
+                config: config.clone(),
+                source,
+                target,
+                policy,
+                known,
+                copied,
+            };
+            if let Some(previous) = self.watcher.replace(tokio::spawn(watcher.run(interval))) {
+                previous.abort();
             }
-        });
-        if let Some(before) = self.watcher.replace(watcher) {
-            before.abort();
         }
         Ok(tasks)
     }

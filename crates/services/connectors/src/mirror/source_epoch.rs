@@ -1,5 +1,5 @@
-//! Detects that a source has replaced records that were copied, as after an unclean election or a restore (KIP-320). The
-//! consumer does so only while it runs.
+//! Detects that a source has replaced records that were copied, as after an unclean election or a restore (KIP-320). A
+//! consumer detects this only while it runs, so a task checks it when it starts.
 
 use client::call::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -9,7 +9,8 @@ use client::{Cluster, Error, ErrorCode, TopicPartition};
 /// The offset and the leader epoch of the last record that was copied.
 pub(super) type LastRecord = (i64, i32);
 
-/// Returns the offset from which the log has other records, if it no longer has this one.
+/// Returns the offset from which the source log has other records, or `None` if the log still has the last copied
+/// record.
 pub(super) async fn divergence(
     cluster: &Cluster,
     name: &TopicPartition,
@@ -22,12 +23,14 @@ pub(super) async fn divergence(
     }];
     let topics = vec![OffsetForLeaderTopic { topic: name.topic.to_string(), partitions }];
     let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+
     let attempt = || async {
         let no_leader = || Error::refused(ErrorCode::LEADER_NOT_AVAILABLE, None);
         let response = cluster.call(cluster.metadata().leader(name).ok_or_else(no_leader)?, &request).await?;
         let row = response.topics.iter().flat_map(|topic| &topic.partitions).next().ok_or_else(no_leader)?;
         Error::check(row.error_code, None).map(|()| row.end_offset)
     };
+
     match cluster.retry("checking the leader epoch", attempt).await {
         // Before Kafka 2.3, only brokers may ask.
         Err(error)

@@ -18,26 +18,31 @@ use super::replication_policy::Policy;
 use super::source_epoch::{LastRecord, divergence};
 use crate::common::client_options::apply;
 
-/// The fields of its offsets: `{"cluster": "a", "partition": 0, "topic": "t"}` → `{"offset": 7}`, the last record that was copied.
+/// The fields of the source partition and offset: `{"cluster": "a", "partition": 0, "topic": "t"}` → `{"offset": 7}`,
+/// the last record that was copied.
 pub(super) const CLUSTER: &str = "cluster";
 pub(super) const TOPIC: &str = "topic";
 pub(super) const PARTITION: &str = "partition";
 pub(super) const OFFSET: &str = "offset";
 const TOPIC_ID: &str = "ottla.topic_id";
-/// Trailing transaction markers can be of a later epoch, so the record has an offset of its own.
+/// The offset of the last copied record. `OFFSET` may be that of a trailing transaction marker, which can be of a
+/// later epoch.
 const RECORD_OFFSET: &str = "ottla.record_offset";
 const RECORD_EPOCH: &str = "ottla.record_epoch";
 
 const COPY_ID: &str = "ottla.copy_id";
-/// Keeps the task failing through its restarts, until a user sets or deletes the offset.
+/// A flag that keeps the task failing through its restarts, until a user sets or deletes the offset.
 const COPY_TRUNCATED: &str = "ottla.copy_truncated";
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The state of one source partition.
 struct Mirrored {
+    /// The name of the target topic.
     copy: Arc<str>,
     source_partition: Arc<OffsetMap>,
     identity: TopicIdentity,
-    /// It is read only if offset syncs are enabled, which need access to the target cluster too.
+    /// The identity of the target topic. It is read only if offset syncs are enabled, which need access to the target
+    /// cluster anyway.
     copy_identity: Option<TopicIdentity>,
     /// The position that the worker was last given.
     next: Option<i64>,
@@ -54,12 +59,13 @@ impl Mirrored {
         position: i64,
         warnings: &Warnings,
     ) {
-        // One offset may be a transaction marker.
+        // A gap of one offset may be a transaction marker.
         let Some(after_next) =
             self.next.map(|next| next.saturating_add(1)).filter(|offset| position > *offset)
         else {
             return;
         };
+
         // Compaction and aborts leave gaps too, but not before the log's start.
         let starts = consumer.beginning_offsets(std::slice::from_ref(name)).await.unwrap_or_default();
         if starts.get(name).is_some_and(|start| start.0 > after_next) {
@@ -67,6 +73,7 @@ impl Mirrored {
         }
     }
 
+    /// Fails if `other` is another log than the one that this task copies.
     fn check(&self, topic: &str, other: Option<TopicIdentity>) -> Result<()> {
         let Some(other) = other.filter(|other| !other.is_same_log(&self.identity)) else { return Ok(()) };
         Err(Error::fatal(format!(
@@ -76,12 +83,14 @@ impl Mirrored {
         )))
     }
 
+    /// Moves to the position `next`, and returns the source offset to store for it.
     fn advance(&mut self, next: i64) -> OffsetMap {
         self.next = Some(next);
         let mut offset = OffsetMap::from_iter([
             (OFFSET.to_owned(), (next - 1).into()),
             (TOPIC_ID.to_owned(), self.identity.to_string().into()),
         ]);
+
         if let Some((at, epoch)) = self.last_record {
             offset.extend([(RECORD_OFFSET.to_owned(), at.into()), (RECORD_EPOCH.to_owned(), epoch.into())]);
         }
@@ -101,6 +110,7 @@ impl Mirrored {
             timestamp: (record.timestamp >= 0).then_some(record.timestamp),
             ..ConnectRecord::new(self.copy.clone(), data(record.value.clone()))
         };
+
         for header in record.headers.iter() {
             copied.headers.add(String::from_utf8_lossy(&header.key), data(header.value));
         }
@@ -113,12 +123,15 @@ impl Mirrored {
     }
 }
 
+/// The offset mapping of one partition, as deliveries extend it.
 struct Tracked {
     source: TopicPartition,
     sync: OffsetSync,
     is_changed: bool,
-    /// The copy's offset of the last delivery, and whether one has ever been lower than that before it.
+    /// The offset that the last delivered record got in the copy.
     last_delivered: i64,
+    /// Whether a delivery has ever got an offset that is not above the previous one, which means that the copy lost
+    /// records.
     has_regressed: bool,
 }
 
@@ -201,6 +214,7 @@ impl MirrorTask {
                     mirrored.copy
                 )));
             }
+
             let stored = reader.syncs.remove(source).filter(|sync| sync.applies_to(&identities));
             // An offset that a user has set accepts the copy as it is.
             let last_run = stored
@@ -208,6 +222,7 @@ impl MirrorTask {
                 .filter(|sync| sync.identities.is_some() && mirrored.next.is_some())
                 .and_then(|sync| sync.mapping.0.last());
             let last_delivered = last_run.map_or(-1, |run| run.downstream + run.length - 1);
+
             let sync = OffsetSync { identities: Some(identities), ..stored.unwrap_or_default() };
             let copy = TopicPartition { topic: mirrored.copy.clone(), partition: source.partition };
             all.insert(
@@ -224,7 +239,7 @@ impl MirrorTask {
         Ok(Deliveries(Mutex::new(all)))
     }
 
-    /// Notes in their offsets which copies have lost records. Returns whether any have.
+    /// Marks the copies that have lost records in their source offsets. Returns whether there is such a copy.
     fn mark_truncated_copies(&mut self) -> bool {
         let Some((_, deliveries)) = &self.syncs else { return false };
         let mut has_any = false;
@@ -233,7 +248,8 @@ impl MirrorTask {
                 && let Some(mirrored) = self.partitions.get_mut(&tracked.source)
                 && let Some(next) = mirrored.next
             {
-                (mirrored.is_copy_truncated, has_any) = (true, true);
+                mirrored.is_copy_truncated = true;
+                has_any = true;
                 self.context.advance(mirrored.source_partition.clone(), mirrored.advance(next));
             }
         }
@@ -282,7 +298,7 @@ impl MirrorTask {
     }
 }
 
-/// Tells an idle source cluster from one that is down. A consumer retries silently.
+/// Tells an idle source cluster from one that is down, because a consumer retries silently.
 #[derive(Default)]
 struct Contact {
     checked_at: Option<Instant>,
@@ -315,9 +331,11 @@ impl SourceTask for MirrorTask {
         apply(config, &["source.cluster.", "source.consumer."], |name, value| options.set(name, value))?;
         options.group.group_id = None;
         let is_strict = options.auto_offset_reset == AutoOffsetReset::None;
+
         let mut consumer = options.build().await?;
         consumer.assign(names.clone())?;
         let starts = consumer.beginning_offsets(&names).await?;
+
         for name in names {
             let fields = [
                 (CLUSTER, config.string("source.cluster.alias").into()),
@@ -330,7 +348,8 @@ impl SourceTask for MirrorTask {
             let next = stored.get(OFFSET).and_then(|last| last.as_i64()?.checked_add(1));
             let stored_identity = stored.get(TOPIC_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
             let identity = TopicIdentity::fetch(consumer.cluster(), &name.topic).await?;
-            // Offsets without an id do not cover the marker that ends the last copied transaction.
+
+            // An offset without a topic id does not cover the marker that ends the last copied transaction.
             let start = starts.get(&name).filter(|_| stored_identity.is_none());
             match next {
                 Some(next) if let Some(start) = start => {
@@ -340,6 +359,7 @@ impl SourceTask for MirrorTask {
                 None if is_strict => consumer.seek_to_beginning(std::slice::from_ref(&name))?,
                 None => {}
             }
+
             let next = next.filter(|_| stored_identity.is_some());
             let copy_identity = stored.get(COPY_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
             let number = |field: &str| stored.get(field)?.as_i64();
@@ -356,6 +376,8 @@ impl SourceTask for MirrorTask {
                 next,
             };
             mirrored.check(&name.topic, stored_identity)?;
+
+            // The source may have replaced the last copied record while no task ran.
             if let Some(last) = last_record
                 && let Some(end) = divergence(consumer.cluster(), &name, last).await?
             {
@@ -373,28 +395,34 @@ impl SourceTask for MirrorTask {
             }
             self.partitions.insert(name, mirrored);
         }
+
         self.warnings = config.warnings().clone();
         self.has_reset_policy = !is_strict;
         if config.boolean("emit.offset-syncs.enabled") && !context.is_preview() {
             self.start_syncs(config).await?;
         }
-        (self.context, self.consumer, self.poll_timeout) =
-            (context, Some(consumer), config.millis("consumer.poll.timeout.ms"));
+
+        self.context = context;
+        self.consumer = Some(consumer);
+        self.poll_timeout = config.millis("consumer.poll.timeout.ms");
         Ok(())
     }
 
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
         self.check_copies()?;
-        // The worker drops the offsets of a poll that fails, so the next one does.
+        // The worker drops the offsets of a poll that fails. So this poll only stores the mark, and the next poll
+        // fails.
         if self.mark_truncated_copies() {
             return Ok(Vec::new());
         }
+
         if self.synced_at.is_none_or(|time| time.elapsed() >= SYNC_INTERVAL) {
             self.write_syncs().await?;
             self.advance_positions().await?;
             self.synced_at = Some(Instant::now());
             return Ok(Vec::new());
         }
+
         let consumer = self.consumer.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
         let polled = consumer.poll(self.poll_timeout).await.map_err(|error| match error.code() {
             Some(client::ErrorCode::OFFSET_OUT_OF_RANGE) => Error::fatal(format!(
@@ -409,8 +437,11 @@ impl SourceTask for MirrorTask {
             self.contact = Contact::default();
             self.warnings.set_input_problem(InputProblem::Unreadable, None);
         }
+
         let mut records = Vec::with_capacity(polled.len());
-        for chunk in polled.chunk_by(|one, next| one.partition == next.partition && one.topic == next.topic) {
+        for chunk in
+            polled.chunk_by(|record, next| record.partition == next.partition && record.topic == next.topic)
+        {
             let Some((last, others)) = chunk.split_last() else { continue };
             let name = TopicPartition { topic: last.topic.clone(), partition: last.partition };
             let Some(mirrored) = self.partitions.get_mut(&name) else { continue };
@@ -418,6 +449,7 @@ impl SourceTask for MirrorTask {
             if self.has_reset_policy {
                 mirrored.report_gap(consumer, &name, chunk[0].offset.0, &self.warnings).await;
             }
+
             records.extend(others.iter().map(|record| mirrored.copy(record)));
             mirrored.last_record =
                 Some((last.offset.0, last.leader_epoch.0)).filter(|(_, epoch)| *epoch >= 0);

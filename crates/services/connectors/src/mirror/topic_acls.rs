@@ -6,7 +6,7 @@ use security::acl::{Acl, AclFilter, Operation, PatternType, PermissionType, Reso
 
 use super::replication_policy::Policy;
 
-/// As in Apache Kafka, only literal names count, and no ACL is deleted.
+/// Copies the ACLs. As in Apache Kafka, only ACLs with literal names are copied, and no ACL is deleted.
 pub(super) async fn sync(source: &Admin, target: &Admin, policy: &Policy) -> Result<()> {
     let acls = match source.describe_acls(AclFilter::any()).await {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => return Ok(()),
@@ -31,6 +31,7 @@ fn for_copy(mut acl: Acl, policy: &Policy) -> Option<Acl> {
     {
         return None;
     }
+
     acl.operation = match (acl.permission, acl.operation) {
         (PermissionType::Allow, Operation::Write) => return None,
         (PermissionType::Allow, Operation::All) => Operation::Read,

@@ -25,19 +25,21 @@ const PINGREQ: u8 = 0xc0;
 const PINGRESP: u8 = 0xd0;
 const DISCONNECT: u8 = 0xe0;
 
-/// Brokers limit the messages in flight; Mosquitto's default is 20.
+/// The most messages that are published before waiting for their confirmations. Brokers limit the messages in flight;
+/// Mosquitto's default is 20.
 const IN_FLIGHT_MAX: usize = 16;
 /// The longest payload that fits a packet with any topic.
 pub(super) const PAYLOAD_MAX: usize = (256 << 20) - (65 << 10);
 
+/// What a connection is opened for.
 #[derive(Clone, Copy, PartialEq)]
 enum Role<'a> {
-    /// With its client id.
+    /// The source's subscriber, with its client id.
     Subscriber(&'a str),
     /// A subscriber that leaves the connector's own session alone.
     Preview,
     Publisher,
-    /// Neither subscribes nor acknowledges.
+    /// A connection that only finds out whether a session exists. A probe neither subscribes nor acknowledges.
     Probe {
         client_id: &'a str,
         is_clean: bool,
@@ -47,7 +49,7 @@ enum Role<'a> {
 pub(super) struct Message {
     pub(super) topic: String,
     pub(super) payload: Bytes,
-    /// `None` for QoS 0.
+    /// The packet id, or `None` for QoS 0.
     pub(super) id: Option<u16>,
     pub(super) is_retained: bool,
     pub(super) is_duplicate: bool,
@@ -56,7 +58,8 @@ pub(super) struct Message {
 pub(super) struct Session {
     socket: Box<dyn Socket>,
     received: BytesMut,
-    /// A resumed session delivers messages before it confirms the subscription.
+    /// The messages that have arrived but were not returned yet. A resumed session delivers messages even before it
+    /// confirms the subscription.
     messages: Vec<Message>,
     keep_alive: Duration,
     last_ping: Instant,
@@ -104,6 +107,31 @@ fn put_string(body: &mut Vec<u8>, text: &str) -> Result<()> {
     Ok(())
 }
 
+/// Opens a TCP connection, with TLS if the address asks for it.
+async fn open_socket(config: &Config, address: (&str, u16), is_tls: bool) -> Result<Box<dyn Socket>> {
+    let socket = TcpStream::connect(address).await.map_err(|error| Error::retriable(error.to_string()))?;
+    let _ = socket.set_nodelay(true);
+    let socket: Box<dyn Socket> = Box::new(socket);
+
+    let stores = tls::renamed(
+        config,
+        &[
+            ("ssl.truststore.location", "mqtt.ssl.trust.store.path"),
+            ("ssl.truststore.password", "mqtt.ssl.trust.store.password"),
+            ("ssl.keystore.location", "mqtt.ssl.key.store.path"),
+            ("ssl.keystore.password", "mqtt.ssl.key.store.password"),
+            ("ssl.key.password", "mqtt.ssl.key.password"),
+        ],
+    );
+    if is_tls {
+        tls::handshake(socket, address.0, tls::with_stores(stores)?).await
+    } else if stores.is_empty() {
+        Ok(socket)
+    } else {
+        Err(Error::config("the mqtt.ssl settings need an ssl:// address"))
+    }
+}
+
 impl Session {
     /// Connects and subscribes.
     pub(super) async fn open(config: &Config, client_id: &str, is_preview: bool) -> Result<Self> {
@@ -115,7 +143,8 @@ impl Session {
         Self::open_as(config, Role::Publisher).await
     }
 
-    /// Returns whether the broker keeps a session for this client id. It has none for an id that it rejects.
+    /// Returns whether the broker keeps a session for this client id. A broker has no session for an id that it
+    /// rejects.
     pub(super) async fn exists(config: &Config, client_id: &str) -> Result<bool> {
         let probe = match Self::open_as(config, Role::Probe { client_id, is_clean: false }).await {
             Err(error) if !error.is_retriable() => return Ok(false),
@@ -124,13 +153,13 @@ impl Session {
         let exists = probe.is_resumed;
         probe.close().await;
         if !exists {
-            // Asking has created one.
+            // The probe has created a session, which connecting with a clean session removes.
             Self::open_as(config, Role::Probe { client_id, is_clean: true }).await?.close().await;
         }
         Ok(exists)
     }
 
-    /// Uses the first broker that responds.
+    /// Opens a session at the first broker that responds.
     async fn open_as(config: &Config, role: Role<'_>) -> Result<Self> {
         let mut failure = malformed();
         for (host, port, is_tls) in servers(config)? {
@@ -145,25 +174,7 @@ impl Session {
     }
 
     async fn connect(config: &Config, address: (&str, u16), is_tls: bool, role: Role<'_>) -> Result<Self> {
-        let socket =
-            TcpStream::connect(address).await.map_err(|error| Error::retriable(error.to_string()))?;
-        let _ = socket.set_nodelay(true);
-        let mut socket: Box<dyn Socket> = Box::new(socket);
-        let stores = tls::renamed(
-            config,
-            &[
-                ("ssl.truststore.location", "mqtt.ssl.trust.store.path"),
-                ("ssl.truststore.password", "mqtt.ssl.trust.store.password"),
-                ("ssl.keystore.location", "mqtt.ssl.key.store.path"),
-                ("ssl.keystore.password", "mqtt.ssl.key.store.password"),
-                ("ssl.key.password", "mqtt.ssl.key.password"),
-            ],
-        );
-        if is_tls {
-            socket = tls::handshake(socket, address.0, tls::with_stores(stores)?).await?;
-        } else if !stores.is_empty() {
-            return Err(Error::config("the mqtt.ssl settings need an ssl:// address"));
-        }
+        let socket = open_socket(config, address, is_tls).await?;
         let seconds = config.int("mqtt.keepalive.interval.seconds") as u16;
         let keep_alive = Duration::from_secs(seconds.into());
         let mut session = Self {
@@ -175,6 +186,7 @@ impl Session {
             awaits_response: false,
             is_resumed: false,
         };
+
         let id = match role {
             Role::Subscriber(id) | Role::Probe { client_id: id, .. } => id.to_owned(),
             // Brokers must accept ids of up to 23 letters and digits.
@@ -187,15 +199,17 @@ impl Session {
             Role::Probe { is_clean, .. } => is_clean,
             Role::Preview | Role::Publisher => true,
         };
+
+        // CONNECT has the protocol's name and level, the flags, the keep-alive interval, and then the strings.
         let mut body = b"\0\x04MQTT\x04".to_vec();
         body.put_u8(
             u8::from(user.is_some()) << 7 | u8::from(password.is_some()) << 6 | u8::from(is_clean) << 1,
         );
         body.put_u16(seconds);
-        [Some(&*id), user, password]
-            .into_iter()
-            .flatten()
-            .try_for_each(|text| put_string(&mut body, text))?;
+        for text in [Some(&*id), user, password].into_iter().flatten() {
+            put_string(&mut body, text)?;
+        }
+
         session.send(CONNECT, &body).await?;
         match *session.response(CONNACK).await? {
             [flags, 0] => session.is_resumed = flags & 1 == 1,
@@ -212,18 +226,28 @@ impl Session {
             }
             _ => return Err(malformed()),
         }
-        if matches!(role, Role::Publisher | Role::Probe { .. }) {
-            return Ok(session);
+
+        if matches!(role, Role::Subscriber(_) | Role::Preview) {
+            session.subscribe(config).await?;
         }
-        let (filters, mut body) = (config.list("mqtt.topics"), vec![0, 1]);
+        Ok(session)
+    }
+
+    /// Subscribes to `mqtt.topics`, with a QoS of at most 1.
+    async fn subscribe(&mut self, config: &Config) -> Result<()> {
+        let filters = config.list("mqtt.topics");
+        // The body begins with the packet id 1.
+        let mut body = vec![0, 1];
         for filter in filters {
             put_string(&mut body, filter)?;
             body.put_u8(config.int("mqtt.qos").min(1) as u8);
         }
-        session.send(SUBSCRIBE, &body).await?;
-        match session.response(SUBACK).await?.iter().skip(2).zip(filters).find(|(code, _)| **code >= 0x80) {
+        self.send(SUBSCRIBE, &body).await?;
+
+        // After the packet id, SUBACK has a return code for each filter.
+        match self.response(SUBACK).await?.iter().skip(2).zip(filters).find(|(code, _)| **code >= 0x80) {
             Some((_, filter)) => Err(Error::fatal(format!("the broker denies the subscription to {filter}"))),
-            None => Ok(session),
+            None => Ok(()),
         }
     }
 
@@ -251,8 +275,10 @@ impl Session {
         Ok(())
     }
 
-    /// Collects the messages that have arrived, up to the first other packet, which it returns.
+    /// Collects the messages that have arrived into `self.messages`. Stops at the first packet of another type, and
+    /// returns that packet.
     fn parse(&mut self) -> Result<Option<(u8, Bytes)>> {
+        // A packet has a byte with its type and flags, and then its length as a varint of up to four bytes.
         while let Some(last) = self.received.iter().skip(1).position(|byte| *byte < 0x80) {
             let length = self.received[1..last + 2]
                 .iter()
@@ -264,11 +290,13 @@ impl Session {
             if self.received.len() < last + 2 + length {
                 break;
             }
+
             let kind = self.received.split_to(last + 2)[0];
             let mut body = self.received.split_to(length).freeze();
             if kind & 0xf0 != PUBLISH {
                 return Ok(Some((kind, body)));
             }
+
             let length = body
                 .try_get_u16()
                 .ok()
@@ -310,14 +338,17 @@ impl Session {
     /// Returns the messages that have arrived, after waiting at most `wait` for some.
     pub(super) async fn receive(&mut self, wait: Duration) -> Result<Vec<Message>> {
         while self.parse()?.is_some() {}
+
         if self.messages.is_empty()
             && let Ok(filled) = timeout(wait, self.fill()).await
         {
             filled?;
             while self.parse()?.is_some() {}
         }
+
         if self.last_ping.elapsed() >= self.keep_alive / 2 && !self.awaits_response {
-            (self.last_ping, self.awaits_response) = (Instant::now(), true);
+            self.last_ping = Instant::now();
+            self.awaits_response = true;
             self.send(PINGREQ, &[]).await?;
         } else if self.messages.is_empty() && self.last_ping.elapsed() >= self.keep_alive {
             return Err(Error::retriable("the MQTT broker does not respond to a ping"));
@@ -348,6 +379,7 @@ impl Session {
             body.put_slice(payload);
             self.send(PUBLISH | qos << 1 | u8::from(is_retained), &body).await?;
         }
+
         // Each message has one response per step, so counting them is enough.
         for _ in ids().filter(|_| qos > 0) {
             self.response(if qos == 1 { PUBACK } else { PUBREC }).await?;

@@ -62,7 +62,8 @@ struct MqttSinkTask {
     session: Option<Session>,
 }
 
-/// A tombstone is an empty message, which clears a retained one.
+/// Returns the MQTT topic and payload of a record. A tombstone becomes an empty message, which clears a retained
+/// message.
 fn message(record: &SinkRecord) -> Result<(&str, std::borrow::Cow<'_, [u8]>)> {
     let payload: std::borrow::Cow<'_, [u8]> = match &record.record.value.value {
         Value::Null => Vec::new().into(),
@@ -70,6 +71,7 @@ fn message(record: &SinkRecord) -> Result<(&str, std::borrow::Cow<'_, [u8]>)> {
         Value::String(text) => text.as_bytes().into(),
         other => crate::common::json::text(other).into_bytes().into(),
     };
+
     let topic = &*record.record.topic;
     if topic.is_empty()
         || topic.len() > u16::MAX.into()
@@ -108,15 +110,18 @@ impl SinkTask for MqttSinkTask {
                 }
             }
         }
-        // Taken, so that an error or a cancelled call leaves no session with responses outstanding.
+
+        // The session is taken out of the task, so that an error or a cancelled call leaves no session with responses
+        // outstanding.
         let mut session = match self.session.take() {
             Some(session) => session,
             None => Session::for_publishing(&self.config).await?,
         };
         if messages.is_empty() {
-            // Sends the pings of an idle connection.
+            // Receiving also sends the pings that keep an idle connection open.
             session.receive(Duration::from_millis(1)).await?;
         }
+
         let messages: Vec<_> = messages.iter().map(|(topic, payload)| (*topic, &**payload)).collect();
         session
             .publish(
@@ -171,7 +176,7 @@ mod tests {
             assert!(
                 received
                     .iter()
-                    .map(|one| one.record.value.value.to_string())
+                    .map(|record| record.record.value.value.to_string())
                     .eq((0..50).map(|number| number.to_string()))
             );
         }

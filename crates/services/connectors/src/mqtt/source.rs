@@ -37,14 +37,16 @@ const SUBSCRIPTION: &[ConfigKey] = &[
     .null(),
 ];
 
-/// The fields of its offset.
+/// The fields of the source offset.
 const CLIENT_ID: &str = "client_id";
 const LATEST: &str = "ottla.latest";
-/// The retained messages of further topics are repeated after each reconnect.
+/// The most topics whose last payload is remembered. The retained messages of further topics are repeated after each
+/// reconnect.
 const TRACKED_TOPICS_MAX: usize = 256;
 
-/// How long a poll waits for messages, and how long if acknowledgements are due.
+/// How long a poll waits for messages.
 const IDLE_WAIT: Duration = Duration::from_millis(500);
+/// How long a poll waits for messages while acknowledgements are pending.
 const ACK_WAIT: Duration = Duration::from_millis(2);
 
 pub(crate) const PLUGIN: Plugin = Plugin {
@@ -65,6 +67,7 @@ impl Connector for MqttSource {
         if let Err(error) = protocol::servers(&config) {
             validation.error("mqtt.server.uri", error.to_string());
         }
+
         let is_valid = |filter: &String| {
             let levels = filter.strip_suffix("/#").unwrap_or(filter);
             filter == "#"
@@ -104,6 +107,7 @@ struct MqttTask {
     unacknowledged: VecDeque<(u64, Vec<u16>)>,
 }
 
+/// Whether a topic matches a topic filter, which may be that of a shared subscription.
 fn matches(filter: &str, topic: &str) -> bool {
     let shared = filter.strip_prefix("$share/").and_then(|rest| Some(rest.split_once('/')?.1));
     let mut levels = topic.split('/');
@@ -117,7 +121,8 @@ fn matches(filter: &str, topic: &str) -> bool {
     levels.next().is_none()
 }
 
-/// Before 1.0 the default had no cluster id. A connector of that time keeps its session, which may have queued messages.
+/// Returns the client id for a connector without `mqtt.client.id`. Before 1.0 the default had no cluster id. A
+/// connector of that time keeps its id, because its session may have queued messages.
 async fn default_client_id(
     config: &Config,
     context: &SourceTaskContext,
@@ -128,6 +133,7 @@ async fn default_client_id(
     let may_have_session = config.created_by() == Release::V1_0
         && !context.is_preview()
         && !config.boolean("mqtt.clean.session.enabled");
+
     let is_short = match stored {
         Some(offset) => offset.get(CLIENT_ID).is_none_or(|id| *id == short),
         None => {
@@ -149,7 +155,11 @@ impl MqttTask {
             crc.sum()
         });
         let is_tracked = self.latest.len() < TRACKED_TOPICS_MAX || self.latest.contains_key(&topic);
-        !(is_tracked && self.latest.insert(topic, payload) == Some(payload) && message.is_retained)
+        if !is_tracked {
+            return true;
+        }
+        let is_repeated = self.latest.insert(topic, payload) == Some(payload);
+        !(is_repeated && message.is_retained)
     }
 
     fn offset(&self) -> OffsetMap {
@@ -158,7 +168,8 @@ impl MqttTask {
         OffsetMap::from_iter(fields.map(|(name, text)| (name.to_owned(), text.into())))
     }
 
-    /// A broker that has forgotten an earlier session has queued no messages for it.
+    /// Opens the session. If the broker has forgotten an earlier session, it has queued no messages for it, and the
+    /// loss is reported.
     async fn connect(&mut self, has_had_session: bool) -> Result<()> {
         let is_preview = self.context.is_preview();
         let session = Session::open(&self.config, &self.client_id, is_preview).await?;
@@ -176,24 +187,32 @@ impl MqttTask {
             self.connect(true).await?;
         }
         let session = self.session.as_mut().expect("it has just connected");
+
+        // Messages are acknowledged only once the worker has delivered their records.
         while let Some((_, ids)) =
             self.unacknowledged.pop_front_if(|(polls, _)| *polls <= self.context.delivered_polls())
         {
             session.acknowledge(&ids).await?;
         }
+
         let mut messages =
             session.receive(if self.unacknowledged.is_empty() { IDLE_WAIT } else { ACK_WAIT }).await?;
 
         let ids: Vec<_> = messages.iter().filter_map(|message| message.id).collect();
-        // A session keeps the subscriptions of an earlier configuration.
+        // A session keeps the subscriptions of an earlier configuration, so messages that match no current filter are
+        // dropped. They are acknowledged nevertheless.
         messages.retain(|message| {
             self.config.list("mqtt.topics").iter().any(|filter| matches(filter, &message.topic))
                 && self.is_new(message)
         });
+
         self.polls += u64::from(!messages.is_empty());
-        self.unacknowledged.extend((!ids.is_empty()).then_some((self.polls, ids)));
-        let (topic, partition): (Arc<str>, _) =
-            (self.config.string("kafka.topic").into(), Arc::new(OffsetMap::new()));
+        if !ids.is_empty() {
+            self.unacknowledged.push_back((self.polls, ids));
+        }
+
+        let topic: Arc<str> = self.config.string("kafka.topic").into();
+        let partition = Arc::new(OffsetMap::new());
         let [string, bytes] = [Schema::string(), Schema::bytes()].map(SchemaRef::new);
         let record = |message: Message| {
             let mut record =
@@ -208,6 +227,7 @@ impl MqttTask {
             SourceRecord { record, source_partition: partition.clone(), source_offset: None }
         };
         let mut records: Vec<_> = messages.into_iter().map(record).collect();
+
         if let Some(last) = records.last_mut() {
             last.source_offset = Some(self.offset());
         }
@@ -231,8 +251,13 @@ impl SourceTask for MqttTask {
     }
 
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
-        // The broker repeats what was not acknowledged on the old connection.
-        self.next().await.inspect_err(|_| (self.session, self.unacknowledged) = (None, VecDeque::new()))
+        let records = self.next().await;
+        if records.is_err() {
+            // The next poll reconnects, and the broker repeats what was not acknowledged on the old connection.
+            self.session = None;
+            self.unacknowledged.clear();
+        }
+        records
     }
 
     async fn stop(&mut self) {
@@ -286,7 +311,7 @@ mod tests {
             let records = polled(task, 1).await.unwrap();
             records
                 .iter()
-                .map(|one| format!("{} {}", one.record.key.value, one.record.value.value))
+                .map(|record| format!("{} {}", record.record.key.value, record.record.value.value))
                 .collect::<Vec<_>>()
         };
         let (mut task, _) = start("rooms/+/heat,old/#").await;
@@ -387,7 +412,7 @@ mod tests {
                 records.extend(task.poll().await.unwrap());
                 crate::common::testing::store(offsets, &records, &context);
                 assert_eq!(
-                    records.iter().map(|one| one.record.value.value.to_string()).collect::<Vec<_>>(),
+                    records.iter().map(|record| record.record.value.value.to_string()).collect::<Vec<_>>(),
                     [expected],
                     "{id}"
                 );

@@ -80,16 +80,12 @@ impl Connector for PrometheusSource {
     }
 
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
-        let (urls, mut configs) = (config.list("urls"), Vec::new());
+        let urls = config.list("urls");
+        let mut configs = Vec::new();
         for share in urls.chunks(urls.len().div_ceil(tasks_max).max(1)) {
-            configs.push(
-                config
-                    .originals()
-                    .clone()
-                    .into_iter()
-                    .chain([("urls".to_owned(), share.join(","))])
-                    .collect(),
-            );
+            let mut properties = config.originals().clone();
+            properties.insert("urls".to_owned(), share.join(","));
+            configs.push(properties);
         }
         Ok(configs)
     }
@@ -123,8 +119,9 @@ fn is_plain(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || letter == '_' || letter == ':'
 }
 
-/// A name as it is in a series: quoted unless it is plain, so that different series have different keys.
-fn written(name: &str) -> String {
+/// Formats a name for the key of a series. The name is quoted unless it is plain, so that different series have
+/// different keys.
+fn series_name(name: &str) -> String {
     if name.chars().all(is_plain) { name.to_owned() } else { format!("{name:?}") }
 }
 
@@ -132,6 +129,7 @@ fn written(name: &str) -> String {
 fn parse(line: &str, is_open_metrics: bool) -> Option<Sample> {
     let (name, rest) = line.split_at(line.find(|letter| !is_plain(letter))?);
     let (mut name, mut labels, mut rest) = (name.to_owned(), Vec::new(), rest.trim_start());
+
     if let Some(inner) = rest.strip_prefix('{') {
         rest = inner.trim_start();
         while !rest.starts_with('}') {
@@ -155,20 +153,33 @@ fn parse(line: &str, is_open_metrics: bool) -> Option<Sample> {
         }
         rest = &rest[1..];
     }
+
     // An exemplar follows a `#`. OpenMetrics has timestamps in seconds, and the older format in milliseconds.
     let mut words = rest.split('#').next()?.split_whitespace();
     let value = words.next()?.parse().ok()?;
     let millis = |time: &str| {
-        Some(
-            (time.parse::<f64>().ok()? * if is_open_metrics || time.contains('.') { 1000.0 } else { 1.0 })
-                .round() as i64,
-        )
+        let factor = if is_open_metrics || time.contains('.') { 1000.0 } else { 1.0 };
+        Some((time.parse::<f64>().ok()? * factor).round() as i64)
     };
     let timestamp = match words.next() {
         Some(time) => Some(millis(time)?),
         None => None,
     };
     (words.next().is_none() && !name.is_empty()).then_some(Sample { name, labels, value, timestamp })
+}
+
+/// Parses all samples of a response, in Prometheus's text format or in OpenMetrics.
+fn parse_response(body: &[u8]) -> Result<Vec<Sample>> {
+    let text = String::from_utf8_lossy(body);
+    let is_open_metrics = text.trim_end().ends_with("\n# EOF");
+    let lines =
+        (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    lines
+        .map(|(number, line)| {
+            parse(line, is_open_metrics)
+                .ok_or_else(|| Error::data(format!("line {number} is not a sample: {line:.100}")))
+        })
+        .collect()
 }
 
 /// The index of an endpoint, the time of its scrape, and the samples.
@@ -178,13 +189,14 @@ type Scraped = (usize, i64, Result<Vec<Sample>>);
 struct ScrapeTask {
     config: Config,
     client: Option<(Client, Regex)>,
-    /// Each with the time of its next scrape, and the error of its last one.
+    /// The endpoints, each with the time of its next scrape and the error of its last scrape.
     targets: Vec<(Url, Instant, Option<Error>)>,
     scrapes: JoinSet<Scraped>,
 }
 
 impl ScrapeTask {
-    /// Their `up` samples still flow, so nothing else would show it. A URL may have a password.
+    /// Reports the endpoints that cannot be scraped. The `up` samples still flow, so nothing else would show the
+    /// problem. The message has only a URL's origin and path, because the rest may hold a password.
     fn report_failing_targets(&self) {
         let mut failing = self.targets.iter().filter_map(|(url, _, error)| Some((url, error.as_ref()?)));
         let cause = failing.next().map(|(url, error)| {
@@ -197,6 +209,7 @@ impl ScrapeTask {
         self.config.warnings().set_input_problem(InputProblem::Unreadable, cause);
     }
 
+    /// Spawns the next scrape of an endpoint, which waits until it is due.
     fn schedule(&mut self, index: usize) {
         let (Some((client, _)), (url, due, _)) = (&self.client, &self.targets[index]) else { return };
         let mut request = client
@@ -206,6 +219,7 @@ impl ScrapeTask {
         if let Some(value) = self.config.optional("authorization") {
             request = request.header("authorization", value);
         }
+
         let (response, due) = (crate::common::http::fetch_redirected(request, RESPONSE_MAX), *due);
         self.scrapes.spawn(async move {
             tokio::time::sleep_until(due).await;
@@ -214,17 +228,7 @@ impl ScrapeTask {
                 if !status.is_success() {
                     return Err(Error::retriable(format!("the endpoint responds {status}")));
                 }
-                let text = String::from_utf8_lossy(&body);
-                let is_open_metrics = text.trim_end().ends_with("\n# EOF");
-                let lines = (1..)
-                    .zip(text.lines().map(str::trim))
-                    .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-                lines
-                    .map(|(number, line)| {
-                        parse(line, is_open_metrics)
-                            .ok_or_else(|| Error::data(format!("line {number} is not a sample: {line:.100}")))
-                    })
-                    .collect()
+                parse_response(&body)
             });
             (index, time, samples)
         });
@@ -241,10 +245,14 @@ impl SourceTask for ScrapeTask {
         } else {
             http_server::client_with(crate::common::tls::with_stores(stores)?)
         };
-        (self.config, self.client) =
-            (config.clone(), Some((client, whole(config.string("metrics.include")).map_err(Error::config)?)));
+        let include = whole(config.string("metrics.include")).map_err(Error::config)?;
+        self.config = config.clone();
+        self.client = Some((client, include));
+
         self.targets = urls(config)?.into_iter().map(|url| (url, Instant::now(), None)).collect();
-        (0..self.targets.len()).for_each(|index| self.schedule(index));
+        for index in 0..self.targets.len() {
+            self.schedule(index);
+        }
         Ok(())
     }
 
@@ -256,6 +264,7 @@ impl SourceTask for ScrapeTask {
         let (Some(Ok((index, time, samples))), Some((_, include))) = (scraped, &self.client) else {
             return Err(Error::fatal("a scrape was aborted"));
         };
+
         let (url, due, last_error) = &mut self.targets[index];
         let instance =
             format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(0));
@@ -264,32 +273,29 @@ impl SourceTask for ScrapeTask {
             tracing::warn!("cannot scrape {instance}{}: {error}", url.path());
         }
         *last_error = samples.as_ref().err().cloned();
+
         let up = Sample {
             name: "up".to_owned(),
             labels: Vec::new(),
             value: samples.is_ok().into(),
             timestamp: None,
         };
-        let (topic, partition, mut records): (Arc<str>, _, _) =
-            (self.config.string("topic").into(), Arc::new(OffsetMap::new()), Vec::new());
+        let topic: Arc<str> = self.config.string("topic").into();
+        let partition = Arc::new(OffsetMap::new());
+        let mut records = Vec::new();
         for Sample { name, mut labels, value, timestamp } in
             samples.into_iter().flatten().filter(|sample| include.is_match(&sample.name)).chain([up])
         {
-            labels
-                .iter_mut()
-                .filter(|(label, _)| label == "instance")
-                .for_each(|(label, _)| label.insert_str(0, "exported_"));
+            // As in Prometheus, a label `instance` of the endpoint itself becomes `exported_instance`.
+            for (label, _) in labels.iter_mut().filter(|(label, _)| label == "instance") {
+                label.insert_str(0, "exported_");
+            }
             labels.push(("instance".to_owned(), instance.clone()));
             labels.sort_unstable();
-            let series = format!(
-                "{}{{{}}}",
-                written(&name),
-                labels
-                    .iter()
-                    .map(|(label, value)| format!("{}={value:?}", written(label)))
-                    .collect::<Vec<_>>()
-                    .join(",")
-            );
+            let pairs: Vec<_> =
+                labels.iter().map(|(label, value)| format!("{}={value:?}", series_name(label))).collect();
+            let series = format!("{}{{{}}}", series_name(&name), pairs.join(","));
+
             let sample = Struct::of(
                 SAMPLE.clone(),
                 vec![name.into(), Value::map(labels), timestamp.unwrap_or(time).into(), value.into()],
@@ -305,6 +311,7 @@ impl SourceTask for ScrapeTask {
                 source_offset: Some(OffsetMap::new()),
             });
         }
+
         self.report_failing_targets();
         self.schedule(index);
         Ok(records)
@@ -330,8 +337,8 @@ mod tests {
             polled(&mut *source(&PLUGIN, &SourceTaskContext::default(), &settings).await.unwrap(), 3)
                 .await
                 .unwrap();
-        let sample = |one: &SourceRecord| {
-            ["name", "value"].map(|name| one.record.value.value.field(name).unwrap().to_string()).join(" ")
+        let sample = |record: &SourceRecord| {
+            ["name", "value"].map(|name| record.record.value.value.field(name).unwrap().to_string()).join(" ")
         };
         assert_eq!(records[..3].iter().map(sample).collect::<Vec<_>>(), ["a 1.0", "up 1.0", "up 0.0"]);
         assert!(requests.lock()[1].0 == "GET /metrics/" && foreign.lock().is_empty());
@@ -344,8 +351,9 @@ mod tests {
         let (url, _) = http_server(move |_, _| (200, page.to_owned())).await;
         let settings = [("urls", &*url), ("scrape.timeout.ms", "120000")];
         let mut task = source(&PLUGIN, &SourceTaskContext::default(), &settings).await.unwrap();
-        let show = |one: &SourceRecord| {
-            let [name, labels] = ["name", "labels"].map(|name| one.record.value.value.field(name).unwrap());
+        let show = |record: &SourceRecord| {
+            let [name, labels] =
+                ["name", "labels"].map(|name| record.record.value.value.field(name).unwrap());
             format!("{name} {labels}").replace(&url[7..], "here")
         };
         assert_eq!(
@@ -381,8 +389,10 @@ mod tests {
                 .await
                 .unwrap();
         let field = |index: usize, name| records[index].record.value.value.field(name).unwrap().clone();
-        let series: Vec<_> =
-            records.iter().map(|one| one.record.key.value.to_string().replace(&url[7..], "here")).collect();
+        let series: Vec<_> = records
+            .iter()
+            .map(|record| record.record.key.value.to_string().replace(&url[7..], "here"))
+            .collect();
         assert_eq!(
             series[..3],
             [

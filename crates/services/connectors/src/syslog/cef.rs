@@ -30,8 +30,10 @@ pub(super) fn parse(text: &str) -> Option<Vec<Value>> {
         values.push(field.into());
         rest = after?;
     }
-    let ((mut key, mut rest), mut value, mut extension) =
-        (until(rest.trim_start(), '='), String::new(), Map::new());
+
+    let (mut key, mut rest) = until(rest.trim_start(), '=');
+    let mut value = String::new();
+    let mut extension = Map::new();
     while let Some((part, after)) = rest.map(|text| until(text, '=')) {
         rest = after;
         // The last word before `=` is the next key. Without a space, the sign belongs to the value.

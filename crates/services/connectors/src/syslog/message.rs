@@ -60,6 +60,7 @@ struct Message<'a> {
     text: &'a str,
 }
 
+/// Converts a message to a record. `now` is the time of receipt, and `zone` applies to RFC 3164 timestamps.
 pub(super) fn record(
     topic: &Arc<str>,
     raw: &str,
@@ -77,9 +78,13 @@ pub(super) fn record(
             .map_or_else(|| ("RFC3164", rfc3164(rest, now, zone)), |message| ("RFC5424", message)),
         None => ("UNKNOWN", Message { text: raw, ..Message::default() }),
     };
+
+    // The priority is the facility times 8, plus the level.
     let (peer, level) = (peer.to_canonical().to_string(), priority.map(|(priority, _)| priority & 7));
     let event = cef::parse(message.text);
     let severity = event.as_deref().map_or(level.filter(|_| !has_only_cef_severity), cef::severity);
+
+    // The values are in the order of the fields of `VALUE`.
     let mut values = vec![
         if event.is_some() { "CEF" } else { kind }.into(),
         message.text.into(),
@@ -100,6 +105,7 @@ pub(super) fn record(
     ];
     values.extend(event.into_iter().flatten());
     values.resize(VALUE.fields().len(), Value::Null);
+
     let key = Struct::of(KEY.clone(), vec![peer.into()])?.into();
     Ok(ConnectRecord { key, ..ConnectRecord::new(topic.clone(), Struct::of(VALUE.clone(), values)?.into()) })
 }
@@ -111,7 +117,7 @@ fn iso_time(text: &str, zone: Zone) -> Option<i64> {
         .map(sql_datetime::to_ms)
 }
 
-/// `1 TIMESTAMP HOST APP PROCESS ID DATA TEXT`, with `-` for what is absent.
+/// Parses `1 TIMESTAMP HOST APP PROCESS ID DATA TEXT`, which has `-` for each absent part.
 fn rfc5424(text: &str) -> Option<Message<'_>> {
     let mut parts = text.strip_prefix("1 ")?.splitn(6, ' ');
     let mut field = || parts.next().map(|part| Some(part).filter(|part| *part != "-"));
@@ -120,6 +126,7 @@ fn rfc5424(text: &str) -> Option<Message<'_>> {
         None => None,
     };
     let (host, app, process, id, mut rest) = (field()?, field()?, field()?, field()?, parts.next()?);
+
     let mut data = Map::new();
     while let Some(element) = rest.strip_prefix('[') {
         let (name, mut tail) = element.split_at(element.find([' ', ']'])?);
@@ -134,7 +141,7 @@ fn rfc5424(text: &str) -> Option<Message<'_>> {
                     letter => value.push(letter),
                 }
             }
-            // A parameter may be repeated.
+            // A parameter may be repeated, and then its values are joined with commas.
             match parameters.get_mut(name) {
                 Some(Value::String(earlier)) => earlier.extend([",", &value]),
                 _ => drop(parameters.insert(name.into(), value.into())),
@@ -144,6 +151,7 @@ fn rfc5424(text: &str) -> Option<Message<'_>> {
         data.insert(name.into(), parameters.into());
         rest = tail.strip_prefix(']')?;
     }
+
     let rest = if data.is_empty() { rest.strip_prefix('-')? } else { rest };
     let text = rest.strip_prefix(' ').unwrap_or(rest).trim_start_matches('\u{feff}');
     Some(Message {
@@ -158,22 +166,21 @@ fn rfc5424(text: &str) -> Option<Message<'_>> {
     })
 }
 
-/// `Oct 11 22:14:15 HOST APP[PROCESS]: TEXT`, of which senders omit any part but the last.
+/// Parses `Oct 11 22:14:15 HOST APP[PROCESS]: TEXT`. Senders may omit any part but the last.
 fn rfc3164(text: &str, now: i64, zone: Zone) -> Message<'_> {
     let classic = || {
-        let (month, day, clock) = (
-            MONTHS.iter().position(|month| text.starts_with(month))? + 1,
-            text.get(3..6)?.trim(),
-            text.get(7..15)?,
-        );
+        let month = MONTHS.iter().position(|month| text.starts_with(month))? + 1;
+        let day = text.get(3..6)?.trim();
+        let clock = text.get(7..15)?;
         let year = Date::from_millis(now)?.year();
-        // The year is the one that brings the time nearest to now.
+        // The timestamp has no year, so it gets the year that brings it nearest to now.
         let times = (year - 1..=year + 1).filter_map(|year| {
             sql_datetime::read_timestamp(&format!("{year}-{month}-{day} {clock}"), zone)
                 .map(sql_datetime::to_ms)
         });
         Some((times.min_by_key(|time| time.abs_diff(now))?, text.get(15..)?.strip_prefix(' ')?))
     };
+
     let dated = classic()
         .or_else(|| text.split_once(' ').and_then(|(time, rest)| Some((iso_time(time, zone)?, rest))));
     let mut message = Message {
@@ -181,17 +188,20 @@ fn rfc3164(text: &str, now: i64, zone: Zone) -> Message<'_> {
         text: dated.map_or(text, |(_, rest)| rest),
         ..Message::default()
     };
+
     if let Some((host, rest)) =
         message.text.split_once(' ').filter(|(host, _)| dated.is_some() && !host.ends_with(':'))
     {
-        (message.host, message.text) = (Some(host), rest);
+        message.host = Some(host);
+        message.text = rest;
     }
     if let Some((tag, rest)) =
         message.text.split_once(' ').and_then(|(tag, rest)| Some((tag.strip_suffix(':')?, rest)))
     {
         let with_process = tag.strip_suffix(']').and_then(|tag| tag.split_once('['));
-        (message.app, message.process, message.text) =
-            (Some(with_process.map_or(tag, |(app, _)| app)), with_process.map(|(_, process)| process), rest);
+        message.app = Some(with_process.map_or(tag, |(app, _)| app));
+        message.process = with_process.map(|(_, process)| process);
+        message.text = rest;
     }
     message
 }

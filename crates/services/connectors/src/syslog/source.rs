@@ -69,12 +69,14 @@ type Queue = mpsc::Sender<(Bytes, SocketAddr)>;
 
 #[derive(Default)]
 struct SyslogTask {
-    /// Dropping it closes the sockets.
+    /// The task that receives messages. Dropping this set closes the sockets.
     listener: JoinSet<()>,
     queue: Option<mpsc::Receiver<(Bytes, SocketAddr)>>,
     topic: Arc<str>,
     zone: Zone,
     batch: usize,
+    /// Whether only a CEF event has a `severity`, as in Confluent's connector. Otherwise other messages have their
+    /// level there.
     has_only_cef_severity: bool,
 }
 
@@ -99,6 +101,7 @@ fn acceptor(config: &Config) -> Result<Option<TlsAcceptor>> {
     ];
     let settings = tls::renamed(config, &files);
     connect::path_policy::check_key_files(&settings)?;
+
     let has_both = files[..2].iter().all(|(name, _)| settings.contains_key(*name));
     match config.string("syslog.listener").eq_ignore_ascii_case("tcpssl") {
         false if settings.is_empty() => Ok(None),
@@ -161,17 +164,25 @@ async fn receive_stream(mut socket: Box<dyn Socket>, peer: SocketAddr, queue: Qu
     }
 }
 
-/// Removes the first complete message. RFC 6587 frames it with its length or with a line break.
+/// Removes the first complete message from the buffer. RFC 6587 frames a message with a length prefix or with a line
+/// break.
 fn next_frame(buffer: &mut BytesMut) -> Option<Bytes> {
     let digits = buffer.iter().take(6).take_while(|byte| byte.is_ascii_digit()).count();
     let length = std::str::from_utf8(&buffer[..digits]).ok().and_then(|digits| digits.parse::<usize>().ok());
     if let Some(length) = length.filter(|_| buffer[digits..].starts_with(b" <")) {
-        buffer.get(digits + length)?;
+        if buffer.len() <= digits + length {
+            return None;
+        }
         buffer.advance(digits + 1);
         return Some(buffer.split_to(length).freeze());
     }
-    let end = memchr::memchr2(b'\n', 0, &buffer[..buffer.len().min(MESSAGE_MAX)]).map(|end| end + 1);
-    Some(buffer.split_to(end.or((buffer.len() >= MESSAGE_MAX).then_some(MESSAGE_MAX))?).freeze())
+
+    let length = match memchr::memchr2(b'\n', 0, &buffer[..buffer.len().min(MESSAGE_MAX)]) {
+        Some(end) => end + 1,
+        None if buffer.len() >= MESSAGE_MAX => MESSAGE_MAX,
+        None => return None,
+    };
+    Some(buffer.split_to(length).freeze())
 }
 
 #[async_trait]
@@ -181,30 +192,34 @@ impl SourceTask for SyslogTask {
         let failed =
             |error| Error::retriable(format!("cannot listen on {}:{}: {error}", address.0, address.1));
         let tls = acceptor(config)?;
+
         let (sender, receiver) = mpsc::channel(config.size("syslog.queue.max.size"));
         if config.string("syslog.listener").eq_ignore_ascii_case("udp") {
             let socket = UdpSocket::bind(address).await.map_err(failed)?;
-            // The system caps this, and messages wait here while a batch is being converted.
+            // Messages wait in the receive buffer while a batch is being converted. The system may cap its size.
             let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&socket, 8 << 20);
             self.listener.spawn(receive_datagrams(socket, sender));
         } else {
             self.listener.spawn(accept(TcpListener::bind(address).await.map_err(failed)?, tls, sender));
         }
-        (self.queue, self.topic, self.batch) =
-            (Some(receiver), config.string("topic").into(), config.size("syslog.queue.batch.size"));
+
+        self.queue = Some(receiver);
+        self.topic = config.string("topic").into();
+        self.batch = config.size("syslog.queue.batch.size");
         self.has_only_cef_severity = has_confluent_defaults(config);
         self.zone = config.string("syslog.timezone").parse().map_err(Error::config)?;
         Ok(())
     }
 
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
-        let (queue, mut messages) =
-            (self.queue.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?, Vec::new());
+        let queue = self.queue.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+        let mut messages = Vec::new();
         if tokio::time::timeout(Duration::from_millis(500), queue.recv_many(&mut messages, self.batch)).await
             == Ok(0)
         {
             return Err(Error::fatal("the syslog listener has failed"));
         }
+
         let (now, partition) = (jiff::Timestamp::now().as_millisecond(), Arc::new(OffsetMap::new()));
         let mut records = Vec::new();
         for (bytes, peer) in messages {
@@ -270,7 +285,7 @@ mod tests {
         let messages = |records: Vec<SourceRecord>| {
             records
                 .iter()
-                .map(|one| one.record.value.value.field("message").unwrap().to_string())
+                .map(|record| record.record.value.value.field("message").unwrap().to_string())
                 .collect::<Vec<_>>()
         };
         let mut task = source(&PLUGIN, &context, &settings("TCP")).await.unwrap();
