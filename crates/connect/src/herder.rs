@@ -43,11 +43,12 @@ use crate::worker::{RunningTask, TaskMetrics, WorkerConfig};
 
 pub use rest_operations::Refusal;
 pub(crate) use validate::definitions;
-pub use validate::{judge, to_json as validation_to_json};
+pub use validate::judge;
+pub(crate) use validate::to_json as validation_to_json;
 
 /// The connectors and tasks that are assigned to this worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Share {
+pub(crate) enum Share {
     /// The worker has not joined the group yet.
     #[default]
     Nothing,
@@ -64,35 +65,35 @@ pub enum Share {
 
 /// This worker's assignment and its view of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Assignment {
+pub(crate) struct Assignment {
     /// The group generation.
-    pub generation: i32,
+    pub(crate) generation: i32,
     /// The REST address of the leader, which writes configurations. `None` if this worker is the leader.
-    pub leader: Option<String>,
+    pub(crate) leader: Option<String>,
     /// The assigned connectors and tasks.
-    pub share: Share,
+    pub(crate) share: Share,
 }
 
 /// The components that a [`Herder`] is built from.
-pub struct Parts {
+pub(crate) struct Parts {
     /// The worker configuration.
-    pub worker: WorkerConfig,
+    pub(crate) worker: WorkerConfig,
     /// The available connector plugins.
-    pub plugins: &'static [Plugin],
+    pub(crate) plugins: &'static [Plugin],
     /// The config providers, which resolve secrets.
-    pub providers: Providers,
+    pub(crate) providers: Providers,
     /// The worker's REST address, `host:port`.
-    pub worker_id: String,
+    pub(crate) worker_id: String,
     /// The config store.
-    pub configs: Configs,
+    pub(crate) configs: Configs,
     /// The status store.
-    pub statuses: Statuses,
+    pub(crate) statuses: Statuses,
     /// The source offset store.
-    pub offsets: Arc<Offsets>,
+    pub(crate) offsets: Arc<Offsets>,
     /// The group id, which is part of each transactional id, if exactly-once source support is enabled.
-    pub exactly_once: Option<String>,
+    pub(crate) exactly_once: Option<String>,
     /// The worker's current assignment.
-    pub assignment: watch::Receiver<Assignment>,
+    pub(crate) assignment: watch::Receiver<Assignment>,
 }
 
 /// A handle on a worker's herder. It is cheap to clone.
@@ -103,11 +104,11 @@ pub struct Herder {
 
 /// Metrics and progress of a task that runs here.
 #[derive(Clone, Debug)]
-pub struct Observed {
+pub(crate) struct Observed {
     /// Its counters.
-    pub metrics: Arc<TaskMetrics>,
+    pub(crate) metrics: Arc<TaskMetrics>,
     /// Its progress, such as that of a snapshot.
-    pub progress: Option<Progress>,
+    pub(crate) progress: Option<Progress>,
 }
 
 struct Shared {
@@ -134,7 +135,7 @@ struct Shared {
 
 /// An internal request to the leader about a connector.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub(crate) enum Asked {
     /// Write these task configurations.
     Tasks(Vec<Properties>),
     /// Fence the connector's zombie source tasks.
@@ -143,14 +144,14 @@ pub enum Asked {
 
 /// Forwards a request to a remote leader. It takes the leader's address, the connector's name and the
 /// request.
-pub type Forward = Arc<dyn Fn(String, String, Asked) -> Forwarded + Send + Sync>;
+pub(crate) type Forward = Arc<dyn Fn(String, String, Asked) -> Forwarded + Send + Sync>;
 
 /// The future of a forwarded request.
-pub type Forwarded = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
+pub(crate) type Forwarded = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
 impl Herder {
     /// Starts the herder and its runner. `forward` sends internal requests to a remote leader.
-    pub fn start(parts: Parts, forward: Forward) -> (Self, Running) {
+    pub(crate) fn start(parts: Parts, forward: Forward) -> (Self, Running) {
         Self::start_with(parts, forward, Access::default())
     }
 
@@ -191,7 +192,7 @@ impl Herder {
     }
 
     /// Returns the worker's REST address, `host:port`.
-    pub fn worker_id(&self) -> &str {
+    pub(crate) fn worker_id(&self) -> &str {
         &self.shared.worker_id
     }
 
@@ -200,12 +201,12 @@ impl Herder {
     }
 
     /// Returns the available connector plugins.
-    pub fn plugins(&self) -> &'static [Plugin] {
+    pub(crate) fn plugins(&self) -> &'static [Plugin] {
         self.shared.plugins
     }
 
     /// Returns the worker configuration.
-    pub fn worker(&self) -> &WorkerConfig {
+    pub(crate) fn worker(&self) -> &WorkerConfig {
         &self.shared.worker
     }
 
@@ -236,7 +237,7 @@ impl Herder {
     }
 
     /// Returns the current assignment.
-    pub fn assignment(&self) -> Assignment {
+    pub(crate) fn assignment(&self) -> Assignment {
         self.shared.assignment.borrow().clone()
     }
 
@@ -246,7 +247,7 @@ impl Herder {
     }
 
     /// Returns the metrics and progress of the tasks on this worker.
-    pub fn observe(&self) -> BTreeMap<TaskId, Observed> {
+    pub(crate) fn observe(&self) -> BTreeMap<TaskId, Observed> {
         let observed = self.shared.observed.lock();
         let each = observed.iter().map(|(id, task)| {
             (id.clone(), Observed { metrics: task.metrics.clone(), progress: task.progress() })
@@ -256,14 +257,14 @@ impl Herder {
 }
 
 /// A handle on the herder's runner. [`Running::stop`] shuts it down.
-pub struct Running {
+pub(crate) struct Running {
     end: watch::Sender<bool>,
     task: tokio::task::JoinHandle<()>,
 }
 
 impl Running {
     /// Stops all connectors and tasks, gracefully within `task.shutdown.graceful.timeout.ms`.
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         let _ = self.end.send(true);
         let _ = self.task.await;
     }

@@ -27,6 +27,7 @@ pub mod embedded;
 mod error;
 pub mod external;
 pub mod files;
+#[doc(hidden)]
 pub mod herder;
 mod lease;
 mod owners;
@@ -35,14 +36,17 @@ mod plugin;
 pub mod preview;
 mod record;
 mod release;
+#[doc(hidden)]
 pub mod rest;
 pub mod standalone;
 mod status;
-pub mod store;
+mod store;
 mod topic_identity;
+#[doc(hidden)]
 pub mod transform;
 mod unused_settings;
 mod warnings;
+#[doc(hidden)]
 pub mod worker;
 
 pub use async_trait::async_trait;

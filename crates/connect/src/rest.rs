@@ -22,7 +22,7 @@ use tokio::net::TcpListener;
 
 use crate::herder::Herder;
 
-pub use forward::forward;
+pub(crate) use forward::forward;
 pub(crate) use forward::{address_of, forward_by};
 pub use loggers::Levels;
 pub use security::access_settings;
@@ -33,20 +33,20 @@ const REQUEST_MAX: usize = 2 << 20;
 
 /// The shared state of the REST handlers.
 #[derive(Clone)]
-pub struct Service {
+pub(crate) struct Service {
     /// The worker.
-    pub herder: Herder,
+    pub(crate) herder: Herder,
     /// The cluster's id, for `GET /`.
-    pub cluster_id: String,
+    pub(crate) cluster_id: String,
     /// The process's log levels.
-    pub levels: Arc<dyn Levels>,
+    pub(crate) levels: Arc<dyn Levels>,
 }
 
 /// Serves the API until the process ends.
 ///
 /// # Errors
 /// Invalid access settings, or an I/O error of the listener.
-pub async fn serve(listener: TcpListener, service: Service) -> io::Result<()> {
+pub(crate) async fn serve(listener: TcpListener, service: Service) -> io::Result<()> {
     let access = load_access(service.herder.worker()).map_err(io::Error::other)?;
     http_server::serve(listener, router(service), access.open_to_all(is_signed)).await
 }
@@ -58,7 +58,7 @@ pub(crate) fn load_access(worker: &crate::worker::WorkerConfig) -> crate::Result
 }
 
 /// Returns the router with all routes.
-pub fn router(service: Service) -> Router {
+pub(crate) fn router(service: Service) -> Router {
     // These go to the leader.
     let writes = Router::new()
         .route("/connectors", post(connectors::create))

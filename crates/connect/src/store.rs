@@ -18,23 +18,23 @@ use bytes::Bytes;
 
 use crate::error::Result;
 
-pub use configs::{Change, Configs, RestartRequest, SessionKey, Snapshot, Target};
-pub use memory::MemoryLog;
-pub use offset_file::FileLog;
-pub use source_offsets::Offsets;
+pub(crate) use configs::{Change, Configs, RestartRequest, SessionKey, Snapshot, Target};
+pub(crate) use memory::MemoryLog;
+pub(crate) use offset_file::FileLog;
+pub(crate) use source_offsets::Offsets;
 pub(crate) use statuses::Remarks;
-pub use statuses::Statuses;
-pub use topic::{TopicLog, TopicSettings};
+pub(crate) use statuses::Statuses;
+pub(crate) use topic::{TopicLog, TopicSettings};
 
 /// A key and its value. `None` is a tombstone.
-pub type Entry = (Bytes, Option<Bytes>);
+pub(crate) type Entry = (Bytes, Option<Bytes>);
 
 /// The callback that applies each entry to a store, in log order.
-pub type Replay = Arc<dyn Fn(&Bytes, Option<&Bytes>) + Send + Sync>;
+pub(crate) type Replay = Arc<dyn Fn(&Bytes, Option<&Bytes>) + Send + Sync>;
 
 /// A log of entries, which all workers read in the same order.
 #[async_trait]
-pub trait Log: Send + Sync {
+pub(crate) trait Log: Send + Sync {
     /// Appends entries. When it returns, they are durable and have been replayed locally.
     ///
     /// # Errors

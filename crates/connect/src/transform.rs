@@ -52,10 +52,10 @@ mod timestamp_router;
 mod tombstone_handler;
 mod value_to_key;
 
-pub use chain::{Chain, check_chain};
+pub(crate) use chain::{Chain, check_chain};
 pub(crate) use chain::{filter_or_router, may_change_keys, may_route};
 pub use date_format::DateFormat;
-pub use predicate::{PREDICATES, PredicatePlugin};
+pub(crate) use predicate::{PREDICATES, PredicatePlugin};
 
 use crate::config::{Config, ConfigKey, Properties};
 use crate::data::{SchemaAndValue, Struct, Value};
@@ -64,7 +64,7 @@ use crate::record::ConnectRecord;
 use crate::warnings::Warnings;
 
 /// Transforms one record at a time.
-pub trait Transform: Send {
+pub(crate) trait Transform: Send {
     /// Returns the transformed record, or `None` to drop it. `offset` is the Kafka offset of a sink record.
     ///
     /// # Errors
@@ -74,7 +74,7 @@ pub trait Transform: Send {
 
 /// The part of a record that a transform operates on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub(crate) enum Part {
     /// `…$Key`
     Key,
     /// `…$Value`
@@ -85,11 +85,11 @@ pub enum Part {
 
 /// The definition of a transform class.
 #[derive(Clone, Copy, Debug)]
-pub struct TransformPlugin {
+pub(crate) struct TransformPlugin {
     /// Its fully qualified Java class name.
-    pub class: &'static str,
+    pub(crate) class: &'static str,
     /// Its config keys, without the prefix.
-    pub keys: &'static [ConfigKey],
+    pub(crate) keys: &'static [ConfigKey],
     part: Part,
     make: fn(&Config, Part) -> Result<Box<dyn Transform>>,
 }
@@ -122,7 +122,7 @@ macro_rules! common {
 }
 
 /// The built-in transforms, in the order of `/connector-plugins`.
-pub const TRANSFORMS: &[TransformPlugin] = &[
+pub(crate) const TRANSFORMS: &[TransformPlugin] = &[
     plugin!("Cast$Key", cast, Key),
     plugin!("Cast$Value", cast, Value),
     plugin!("DropHeaders", drop_headers, Record),
@@ -206,7 +206,7 @@ pub const TRANSFORMS: &[TransformPlugin] = &[
 
 impl TransformPlugin {
     /// Finds a transform by its fully qualified or simple class name.
-    pub fn find(name: &str) -> Option<&'static Self> {
+    pub(crate) fn find(name: &str) -> Option<&'static Self> {
         let external = crate::external::transforms();
         // A plugin's transform with the class of a built-in one was loaded only because it replaces that one.
         let replacing = external.iter().copied().find(|plugin| plugin.class == name);
@@ -232,7 +232,7 @@ impl TransformPlugin {
     ///
     /// # Errors
     /// The first missing or invalid config value.
-    pub fn make(&self, properties: &Properties) -> Result<Box<dyn Transform>> {
+    pub(crate) fn make(&self, properties: &Properties) -> Result<Box<dyn Transform>> {
         (self.make)(&Config::parse(&[self.keys], properties)?, self.part)
     }
 

@@ -29,12 +29,12 @@ mod topic_configs;
 mod topic_creation;
 
 pub(crate) use client_configs::reads_committed;
-pub use config::WorkerConfig;
+pub(crate) use config::WorkerConfig;
 #[doc(hidden)]
 pub use converter_choice::LEGACY_PREFIX;
 pub(crate) use flow::{Flow, is_about_data};
-pub use metrics::TaskMetrics;
-pub use offset_store::{OffsetStore, SourceOffset};
+pub(crate) use metrics::TaskMetrics;
+pub(crate) use offset_store::{OffsetStore, SourceOffset};
 pub(crate) use sink_task::copies::entry_after_reset;
 pub(crate) use table_topics::{end_capture, has_table_topics};
 

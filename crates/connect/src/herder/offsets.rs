@@ -29,7 +29,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector.
-    pub async fn offsets(&self, name: &str) -> Result<Json> {
+    pub(crate) async fn offsets(&self, name: &str) -> Result<Json> {
         let config = self.config(name)?;
         let offsets = if self.plugin_of(&config)?.is_source() {
             let mut all = self.source_offsets(name).await?;
@@ -68,7 +68,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector; 400 if it is not stopped or rejects the offsets.
-    pub async fn alter_offsets(&self, name: &str, body: &Json) -> Result<Json> {
+    pub(crate) async fn alter_offsets(&self, name: &str, body: &Json) -> Result<Json> {
         let config = self.config(name)?;
         let given = body["offsets"].as_array().filter(|offsets| !offsets.is_empty());
         let given = given.ok_or_else(|| {
@@ -98,7 +98,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector; 400 if it is not stopped.
-    pub async fn reset_offsets(&self, name: &str) -> Result<Json> {
+    pub(crate) async fn reset_offsets(&self, name: &str) -> Result<Json> {
         let config = self.config(name)?;
         let plugin = self.plugin_of(&config)?;
         self.stopped(name)?;

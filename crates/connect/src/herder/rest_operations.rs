@@ -29,7 +29,7 @@ type Result<T> = std::result::Result<T, Refusal>;
 
 impl Refusal {
     /// Creates an error with this HTTP status.
-    pub fn new(status: u16, message: impl Into<String>) -> Self {
+    pub(crate) fn new(status: u16, message: impl Into<String>) -> Self {
         Self { status, message: message.into() }
     }
 }
@@ -50,7 +50,7 @@ impl Herder {
     }
 
     /// Returns the names of all connectors.
-    pub fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.now().connectors.keys().cloned().collect()
     }
 
@@ -58,7 +58,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector.
-    pub fn config(&self, name: &str) -> Result<Properties> {
+    pub(crate) fn config(&self, name: &str) -> Result<Properties> {
         self.now().connectors.get(name).cloned().ok_or_else(|| not_found(name))
     }
 
@@ -75,7 +75,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector.
-    pub fn info(&self, name: &str) -> Result<Json> {
+    pub(crate) fn info(&self, name: &str) -> Result<Json> {
         let config = self.config(name)?;
         let tasks = (0..self.now().tasks_of(name).len()).map(|task| json!({"connector": name, "task": task}));
         Ok(
@@ -87,7 +87,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector.
-    pub fn tasks(&self, name: &str) -> Result<Json> {
+    pub(crate) fn tasks(&self, name: &str) -> Result<Json> {
         self.config(name)?;
         let now = self.now();
         let tasks = now.tasks_of(name).iter().enumerate();
@@ -100,7 +100,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 if the connector has no status.
-    pub fn status_of(&self, name: &str) -> Result<Json> {
+    pub(crate) fn status_of(&self, name: &str) -> Result<Json> {
         let connector = self.shared.statuses.connector(name);
         let connector =
             connector.ok_or_else(|| Refusal::new(404, format!("No status found for connector {name}")))?;
@@ -127,7 +127,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 if the task has no status.
-    pub fn task_status(&self, id: &TaskId) -> Result<Json> {
+    pub(crate) fn task_status(&self, id: &TaskId) -> Result<Json> {
         let status = self.shared.statuses.task(id);
         let status = status.ok_or_else(|| Refusal::new(404, format!("No status found for task {id}")))?;
         Ok(self.task_json(id, &status))
@@ -146,7 +146,12 @@ impl Herder {
     ///
     /// # Errors
     /// 400 for an invalid configuration; 409 if the name is in use.
-    pub async fn create(&self, name: &str, config: Properties, initial: Option<Target>) -> Result<Json> {
+    pub(crate) async fn create(
+        &self,
+        name: &str,
+        config: Properties,
+        initial: Option<Target>,
+    ) -> Result<Json> {
         self.create_as(None, name, config, initial).await
     }
 
@@ -200,7 +205,11 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector; 400 if the resulting configuration is invalid.
-    pub async fn patch_config(&self, name: &str, patch: BTreeMap<String, Option<String>>) -> Result<Json> {
+    pub(crate) async fn patch_config(
+        &self,
+        name: &str,
+        patch: BTreeMap<String, Option<String>>,
+    ) -> Result<Json> {
         self.patch_config_as(None, name, patch).await
     }
 
@@ -253,7 +262,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector.
-    pub async fn delete(&self, name: &str) -> Result<()> {
+    pub(crate) async fn delete(&self, name: &str) -> Result<()> {
         let _turn = self.shared.writing.lock().await;
         let is_capture = has_table_topics(&self.config(name)?);
         let topics = if is_capture { self.shared.statuses.topics(name) } else { Vec::new() };
@@ -280,7 +289,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector.
-    pub async fn set_target(&self, name: &str, target: Target) -> Result<()> {
+    pub(crate) async fn set_target(&self, name: &str, target: Target) -> Result<()> {
         let _turn = self.shared.writing.lock().await;
         self.config(name).map_err(|_| Refusal::new(404, format!("Unknown connector {name}")))?;
         // Stopping deletes the task configs. They are generated again on resume.
@@ -294,7 +303,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector.
-    pub async fn put_tasks(&self, name: &str, tasks: Vec<Properties>) -> Result<()> {
+    pub(crate) async fn put_tasks(&self, name: &str, tasks: Vec<Properties>) -> Result<()> {
         let _turn = self.shared.writing.lock().await;
         self.config(name)?;
         if self.now().target(name) == Target::Stopped {
@@ -308,7 +317,12 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector.
-    pub async fn restart(&self, name: &str, include_tasks: bool, only_failed: bool) -> Result<Option<Json>> {
+    pub(crate) async fn restart(
+        &self,
+        name: &str,
+        include_tasks: bool,
+        only_failed: bool,
+    ) -> Result<Option<Json>> {
         let _turn = self.shared.writing.lock().await;
         if !self.now().connectors.contains_key(name) {
             return Err(Refusal::new(404, format!("Unknown connector: {name}")));
@@ -336,7 +350,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector or task.
-    pub fn restart_task(&self, id: &TaskId) -> Result<Option<String>> {
+    pub(crate) fn restart_task(&self, id: &TaskId) -> Result<Option<String>> {
         self.restart_task_then(id, oneshot::channel().0)
     }
 
@@ -368,7 +382,7 @@ impl Herder {
     ///
     /// # Errors
     /// 403 if topic tracking is disabled.
-    pub fn topics(&self, name: &str) -> Result<Json> {
+    pub(crate) fn topics(&self, name: &str) -> Result<Json> {
         self.tracking("topic.tracking.enable", "Topic tracking is disabled.")?;
         Ok(json!({ name: {"topics": self.shared.statuses.topics(name)} }))
     }
@@ -377,7 +391,7 @@ impl Herder {
     ///
     /// # Errors
     /// 403 if topic tracking or its reset is disabled.
-    pub async fn reset_topics(&self, name: &str) -> Result<()> {
+    pub(crate) async fn reset_topics(&self, name: &str) -> Result<()> {
         self.tracking("topic.tracking.enable", "Topic tracking is disabled.")?;
         self.tracking("topic.tracking.allow.reset", "Topic tracking reset is disabled.")?;
         Ok(self.shared.statuses.reset_topics(name).await?)

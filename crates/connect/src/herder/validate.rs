@@ -23,7 +23,7 @@ impl Herder {
     ///
     /// # Errors
     /// `connector.class` is missing or unknown.
-    pub fn plugin_of(&self, config: &Properties) -> Result<Plugin, Refusal> {
+    pub(crate) fn plugin_of(&self, config: &Properties) -> Result<Plugin, Refusal> {
         named(self.plugins(), config)
     }
 
@@ -31,7 +31,7 @@ impl Herder {
     ///
     /// # Errors
     /// `connector.class` is missing or unknown.
-    pub async fn validate(&self, given: &Properties) -> Result<Validation, Refusal> {
+    pub(crate) async fn validate(&self, given: &Properties) -> Result<Validation, Refusal> {
         let converters = |part: &str| self.worker().values().string(&format!("{part}.converter")).to_owned();
         let mut validation = judge_with(self.plugins(), &self.shared.providers, converters, given).await?;
         if self.plugin_of(given)?.is_source() {
@@ -372,7 +372,7 @@ fn check_topics(validation: &mut Validation) {
 }
 
 /// Returns a validation result in the format of the REST API.
-pub fn to_json(plugin: &str, validation: &Validation) -> Json {
+pub(crate) fn to_json(plugin: &str, validation: &Validation) -> Json {
     let mut groups: Vec<&str> = Vec::new();
     for group in validation.configs.iter().filter_map(|info| info.group.as_deref()) {
         if !groups.contains(&group) {

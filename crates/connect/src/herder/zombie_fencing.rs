@@ -28,7 +28,7 @@ impl Herder {
     ///
     /// # Errors
     /// 404 for an unknown connector; 500 if the cluster is unavailable.
-    pub async fn fence(&self, name: &str) -> std::result::Result<(), Refusal> {
+    pub(crate) async fn fence(&self, name: &str) -> std::result::Result<(), Refusal> {
         let _turn = self.shared.writing.lock().await;
         self.shared.configs.catch_up().await?;
         let now = self.shared.configs.now();

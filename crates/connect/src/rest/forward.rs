@@ -124,7 +124,7 @@ pub(super) async fn pass_on(
 }
 
 /// Returns a function that sends signed internal requests to the leader.
-pub fn forward(configs: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) -> Forward {
+pub(crate) fn forward(configs: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) -> Forward {
     forward_by(Access::default(), configs)
 }
 

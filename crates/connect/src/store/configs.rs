@@ -32,7 +32,7 @@ use crate::release::Release;
 /// The target state of a connector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variant names are self-explanatory")]
-pub enum Target {
+pub(crate) enum Target {
     #[default]
     Started,
     Paused,
@@ -41,44 +41,44 @@ pub enum Target {
 
 /// A request to restart a connector (KIP-745).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RestartRequest {
+pub(crate) struct RestartRequest {
     /// The request's sequence number.
-    pub number: u64,
+    pub(crate) number: u64,
     /// Whether its tasks restart too.
-    pub include_tasks: bool,
+    pub(crate) include_tasks: bool,
     /// Whether only failed instances restart.
-    pub only_failed: bool,
+    pub(crate) only_failed: bool,
 }
 
 /// The key that signs internal requests between workers (KIP-507).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SessionKey {
+pub(crate) struct SessionKey {
     /// The key.
-    pub key: Vec<u8>,
+    pub(crate) key: Vec<u8>,
     /// Its creation time, in milliseconds since the epoch.
-    pub created: i64,
+    pub(crate) created: i64,
 }
 
 /// The state of the config store at one offset.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     /// Connector configs, by name.
-    pub connectors: BTreeMap<String, Properties>,
+    pub(crate) connectors: BTreeMap<String, Properties>,
     /// Task configs, by connector.
-    pub tasks: BTreeMap<String, Vec<Properties>>,
+    pub(crate) tasks: BTreeMap<String, Vec<Properties>>,
     /// The connector configs from which those task configs were generated.
-    pub applied: BTreeMap<String, Properties>,
+    pub(crate) applied: BTreeMap<String, Properties>,
     /// Target states. A connector without an entry is started.
-    pub targets: BTreeMap<String, Target>,
+    pub(crate) targets: BTreeMap<String, Target>,
     /// The last restart request of each connector.
-    pub restarts: BTreeMap<String, RestartRequest>,
+    pub(crate) restarts: BTreeMap<String, RestartRequest>,
     /// The task count records: how many transactional ids each connector's tasks may be using.
-    pub fenced: BTreeMap<String, usize>,
+    pub(crate) fenced: BTreeMap<String, usize>,
     /// Connectors with new task configs since their task count record. Their previous tasks are not fenced
     /// yet.
-    pub unfenced: BTreeSet<String>,
+    pub(crate) unfenced: BTreeSet<String>,
     /// The latest session key.
-    pub session_key: Option<SessionKey>,
+    pub(crate) session_key: Option<SessionKey>,
     /// The owners of the connectors that have one.
     pub(crate) owners: BTreeMap<String, Owner>,
     /// The owners of the `applied` configs. Outdated tasks do not get the permissions of the user who replaced them.
@@ -88,23 +88,23 @@ pub struct Snapshot {
     /// Task configs that await their commit record.
     uncommitted: BTreeMap<String, BTreeMap<usize, Properties>>,
     /// How many entries were replayed.
-    pub offset: i64,
+    pub(crate) offset: i64,
 }
 
 /// The config store: the current snapshot and its log.
-pub struct Configs {
+pub(crate) struct Configs {
     state: watch::Sender<Arc<Snapshot>>,
     log: Box<dyn Log>,
 }
 
 impl Snapshot {
     /// Returns a connector's target state.
-    pub fn target(&self, connector: &str) -> Target {
+    pub(crate) fn target(&self, connector: &str) -> Target {
         self.targets.get(connector).copied().unwrap_or_default()
     }
 
     /// Returns a connector's task configs, which are empty if it does not exist.
-    pub fn tasks_of(&self, connector: &str) -> &[Properties] {
+    pub(crate) fn tasks_of(&self, connector: &str) -> &[Properties] {
         self.tasks
             .get(connector)
             .filter(|_| self.connectors.contains_key(connector))
@@ -225,7 +225,7 @@ impl Target {
 
 /// A write to the config store.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Change {
+pub(crate) enum Change {
     /// Creates or updates a connector.
     Connector(String, Properties),
     /// Deletes a connector and its target state.
@@ -297,7 +297,7 @@ impl Change {
 
 impl Configs {
     /// Creates the store on the log that `open` returns.
-    pub fn new(open: impl FnOnce(Replay) -> Box<dyn Log>) -> Self {
+    pub(crate) fn new(open: impl FnOnce(Replay) -> Box<dyn Log>) -> Self {
         let (state, replay) = Self::replayed();
         Self { state, log: open(replay) }
     }
@@ -306,7 +306,7 @@ impl Configs {
     ///
     /// # Errors
     /// Those of `open`.
-    pub async fn open(open: impl AsyncFnOnce(Replay) -> Result<Box<dyn Log>>) -> Result<Self> {
+    pub(crate) async fn open(open: impl AsyncFnOnce(Replay) -> Result<Box<dyn Log>>) -> Result<Self> {
         let (state, replay) = Self::replayed();
         Ok(Self { state, log: open(replay).await? })
     }
@@ -327,12 +327,12 @@ impl Configs {
     }
 
     /// Returns the current snapshot.
-    pub fn now(&self) -> Arc<Snapshot> {
+    pub(crate) fn now(&self) -> Arc<Snapshot> {
         self.state.borrow().clone()
     }
 
     /// Subscribes to changes.
-    pub fn watch(&self) -> watch::Receiver<Arc<Snapshot>> {
+    pub(crate) fn watch(&self) -> watch::Receiver<Arc<Snapshot>> {
         self.state.subscribe()
     }
 
@@ -340,7 +340,7 @@ impl Configs {
     ///
     /// # Errors
     /// Those of the log.
-    pub async fn write(&self, changes: impl IntoIterator<Item = Change>) -> Result<()> {
+    pub(crate) async fn write(&self, changes: impl IntoIterator<Item = Change>) -> Result<()> {
         self.append(changes.into_iter().flat_map(Change::entries).collect()).await
     }
 
@@ -368,7 +368,7 @@ impl Configs {
     ///
     /// # Errors
     /// Those of the log.
-    pub async fn catch_up(&self) -> Result<()> {
+    pub(crate) async fn catch_up(&self) -> Result<()> {
         self.log.catch_up().await
     }
 }

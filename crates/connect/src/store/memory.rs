@@ -6,11 +6,11 @@ use super::{Entry, Log, Replay};
 use crate::error::Result;
 
 /// Replays each entry immediately, and stores nothing.
-pub struct MemoryLog(Replay);
+pub(crate) struct MemoryLog(Replay);
 
 impl MemoryLog {
     /// Creates a log that passes its entries to `replay`.
-    pub fn new(replay: Replay) -> Self {
+    pub(crate) fn new(replay: Replay) -> Self {
         Self(replay)
     }
 }

@@ -25,7 +25,7 @@ use super::{Entry, Log, Replay};
 use crate::error::{Error, Result};
 
 /// The newest value of each key, in a file.
-pub struct FileLog {
+pub(crate) struct FileLog {
     path: PathBuf,
     entries: Mutex<BTreeMap<Bytes, Bytes>>,
     replay: Replay,
@@ -36,7 +36,7 @@ impl FileLog {
     ///
     /// # Errors
     /// The file is unreadable, or is not an offsets file.
-    pub fn open(path: &Path, replay: Replay) -> Result<Self> {
+    pub(crate) fn open(path: &Path, replay: Replay) -> Result<Self> {
         let failed =
             |why: String| Error::config(format!("the offsets in {} cannot be read: {why}", path.display()));
         let entries = match std::fs::read(path) {

@@ -18,7 +18,7 @@ use crate::worker::{OffsetStore, SourceOffset};
 type ByConnector = Arc<Mutex<HashMap<String, StoredOffsets>>>;
 
 /// The offset store: all source offsets and their log.
-pub struct Offsets {
+pub(crate) struct Offsets {
     state: ByConnector,
     log: Arc<dyn Log>,
     /// The worker's runtime, on which the log's clients run. Each task has a separate one.
@@ -32,7 +32,7 @@ fn of(state: &ByConnector, connector: &str) -> StoredOffsets {
 
 impl Offsets {
     /// Creates the store on the log that `open` returns. The current runtime must outlive it.
-    pub fn new(open: impl FnOnce(Replay) -> Box<dyn Log>) -> Self {
+    pub(crate) fn new(open: impl FnOnce(Replay) -> Box<dyn Log>) -> Self {
         let (state, replay) = Self::replayed();
         Self { state, log: open(replay).into(), home: tokio::runtime::Handle::current() }
     }
@@ -41,7 +41,7 @@ impl Offsets {
     ///
     /// # Errors
     /// Those of `open`.
-    pub async fn open(open: impl AsyncFnOnce(Replay) -> Result<Box<dyn Log>>) -> Result<Self> {
+    pub(crate) async fn open(open: impl AsyncFnOnce(Replay) -> Result<Box<dyn Log>>) -> Result<Self> {
         let (state, replay) = Self::replayed();
         Ok(Self { state, log: open(replay).await?.into(), home: tokio::runtime::Handle::current() })
     }

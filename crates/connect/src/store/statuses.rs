@@ -23,7 +23,7 @@ use crate::status::{State, Status, TaskId};
 use crate::warnings::Warning;
 
 /// The status store: the current statuses and their log.
-pub struct Statuses {
+pub(crate) struct Statuses {
     state: Arc<RwLock<Known>>,
     log: Box<dyn Log>,
 }
@@ -126,7 +126,7 @@ fn entry(key: String, status: Option<(Status, Remarks)>) -> Entry {
 
 impl Statuses {
     /// Creates the store on the log that `open` returns.
-    pub fn new(open: impl FnOnce(Replay) -> Box<dyn Log>) -> Self {
+    pub(crate) fn new(open: impl FnOnce(Replay) -> Box<dyn Log>) -> Self {
         let (state, replay) = Self::replayed();
         Self { state, log: open(replay) }
     }
@@ -135,7 +135,7 @@ impl Statuses {
     ///
     /// # Errors
     /// Those of `open`.
-    pub async fn open(open: impl AsyncFnOnce(Replay) -> Result<Box<dyn Log>>) -> Result<Self> {
+    pub(crate) async fn open(open: impl AsyncFnOnce(Replay) -> Result<Box<dyn Log>>) -> Result<Self> {
         let (state, replay) = Self::replayed();
         Ok(Self { state, log: open(replay).await? })
     }
@@ -156,25 +156,25 @@ impl Statuses {
     }
 
     /// Returns a connector's status.
-    pub fn connector(&self, name: &str) -> Option<Status> {
+    pub(crate) fn connector(&self, name: &str) -> Option<Status> {
         self.look(|known| known.connectors.get(name).cloned())
     }
 
     /// Returns all connectors that have a status, or whose tasks have one.
-    pub fn connectors(&self) -> BTreeSet<String> {
+    pub(crate) fn connectors(&self) -> BTreeSet<String> {
         let tasks = |known: &Known| known.tasks.keys().map(|id| id.connector.clone()).collect::<Vec<_>>();
         self.look(|known| known.connectors.keys().cloned().chain(tasks(known)).collect())
     }
 
     /// Returns the statuses of a connector's tasks.
-    pub fn tasks(&self, name: &str) -> BTreeMap<usize, Status> {
+    pub(crate) fn tasks(&self, name: &str) -> BTreeMap<usize, Status> {
         let mine =
             |(id, status): (&TaskId, &Status)| (id.connector == name).then(|| (id.task, status.clone()));
         self.look(|known| known.tasks.iter().filter_map(mine).collect())
     }
 
     /// Returns a task's status.
-    pub fn task(&self, id: &TaskId) -> Option<Status> {
+    pub(crate) fn task(&self, id: &TaskId) -> Option<Status> {
         self.look(|known| known.tasks.get(id).cloned())
     }
 
@@ -189,7 +189,7 @@ impl Statuses {
     }
 
     /// Returns a connector's active topics.
-    pub fn topics(&self, name: &str) -> Vec<String> {
+    pub(crate) fn topics(&self, name: &str) -> Vec<String> {
         self.look(|known| known.topics.get(name).into_iter().flatten().cloned().collect())
     }
 
@@ -197,7 +197,7 @@ impl Statuses {
     ///
     /// # Errors
     /// Those of the log.
-    pub async fn set(
+    pub(crate) async fn set(
         &self,
         connectors: BTreeMap<String, Option<Status>>,
         tasks: BTreeMap<TaskId, Option<Status>>,
@@ -223,7 +223,7 @@ impl Statuses {
     ///
     /// # Errors
     /// Those of the log.
-    pub async fn add_topic(&self, id: &TaskId, topic: &str, now_ms: i64) -> Result<()> {
+    pub(crate) async fn add_topic(&self, id: &TaskId, topic: &str, now_ms: i64) -> Result<()> {
         let topic_json =
             json!({"name": topic, "connector": id.connector, "task": id.task, "discoverTimestamp": now_ms});
         let value = json!({"topic": topic_json}).to_string();
@@ -234,7 +234,7 @@ impl Statuses {
     ///
     /// # Errors
     /// Those of the log.
-    pub async fn reset_topics(&self, name: &str) -> Result<()> {
+    pub(crate) async fn reset_topics(&self, name: &str) -> Result<()> {
         let topics = self.topics(name);
         self.log.append(topics.iter().map(|topic| (topic_key(topic, name), None)).collect()).await
     }
@@ -243,7 +243,7 @@ impl Statuses {
     ///
     /// # Errors
     /// Those of the log.
-    pub async fn forget(&self, name: &str) -> Result<()> {
+    pub(crate) async fn forget(&self, name: &str) -> Result<()> {
         let mut entries = vec![entry(format!("status-connector-{name}"), None)];
         entries.extend(self.tasks(name).keys().map(|task| entry(format!("status-task-{name}-{task}"), None)));
         entries.extend(self.topics(name).iter().map(|topic| (topic_key(topic, name), None)));

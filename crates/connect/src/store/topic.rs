@@ -14,17 +14,17 @@ use crate::worker::{WorkerConfig, consumer_options, make_topic, producer_options
 
 /// The settings with which the topic is created if it does not exist.
 #[derive(Clone, Debug)]
-pub struct TopicSettings {
+pub(crate) struct TopicSettings {
     /// Its name.
-    pub topic: String,
+    pub(crate) topic: String,
     /// Its partition count.
-    pub partitions: i32,
+    pub(crate) partitions: i32,
     /// Its replication factor.
-    pub replication_factor: i16,
+    pub(crate) replication_factor: i16,
 }
 
 /// Writes to the topic, and replays it from the beginning.
-pub struct TopicLog {
+pub(crate) struct TopicLog {
     topic: Arc<str>,
     producer: Producer,
     admin: Admin,
@@ -44,7 +44,11 @@ impl TopicLog {
     ///
     /// # Errors
     /// The topic cannot be created or read.
-    pub async fn open(worker: &WorkerConfig, settings: &TopicSettings, replay: Replay) -> Result<Self> {
+    pub(crate) async fn open(
+        worker: &WorkerConfig,
+        settings: &TopicSettings,
+        replay: Replay,
+    ) -> Result<Self> {
         let log = Self::start(worker, settings, replay).await?;
         log.catch_up().await?;
         Ok(log)

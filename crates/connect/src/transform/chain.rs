@@ -11,7 +11,7 @@ use crate::warnings::Warnings;
 
 /// A sequence of transforms, each with an optional predicate.
 #[derive(Default)]
-pub struct Chain {
+pub(crate) struct Chain {
     links: Vec<Link>,
 }
 
@@ -46,7 +46,7 @@ impl Chain {
     ///
     /// # Errors
     /// An alias without a type, an unknown type, or an invalid value.
-    pub fn parse(properties: &Properties) -> Result<Self> {
+    pub(crate) fn parse(properties: &Properties) -> Result<Self> {
         Self::with_warnings(properties, &Warnings::default())
     }
 
@@ -61,7 +61,7 @@ impl Chain {
     }
 
     /// Returns whether the chain has no transforms.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.links.is_empty()
     }
 
@@ -69,7 +69,11 @@ impl Chain {
     ///
     /// # Errors
     /// The error of the first transform that fails.
-    pub fn apply(&mut self, mut record: ConnectRecord, offset: Option<i64>) -> Result<Option<ConnectRecord>> {
+    pub(crate) fn apply(
+        &mut self,
+        mut record: ConnectRecord,
+        offset: Option<i64>,
+    ) -> Result<Option<ConnectRecord>> {
         for link in &mut self.links {
             if link.predicate.as_ref().is_some_and(|matches| matches(&record) == link.negate) {
                 continue;
@@ -214,7 +218,7 @@ fn not_found(class: &str, prefix: &str) -> Error {
 }
 
 /// Validates the keys of the chain, each under its prefixed name.
-pub fn check_chain(validation: &mut Validation) {
+pub(crate) fn check_chain(validation: &mut Validation) {
     let properties = validation.properties().clone();
     for alias in aliases(&properties, "transforms") {
         let prefix = format!("transforms.{alias}.");

@@ -11,16 +11,16 @@ pub(super) type Predicate = Box<dyn Fn(&ConnectRecord) -> bool + Send>;
 
 /// The definition of a predicate class.
 #[derive(Clone, Copy, Debug)]
-pub struct PredicatePlugin {
+pub(crate) struct PredicatePlugin {
     /// Its fully qualified Java class name.
-    pub class: &'static str,
+    pub(crate) class: &'static str,
     /// Its config keys, without the prefix.
-    pub keys: &'static [ConfigKey],
+    pub(crate) keys: &'static [ConfigKey],
     pub(super) make: fn(&Config) -> Result<Predicate>,
 }
 
 /// The built-in predicates, in the order of `/connector-plugins`.
-pub const PREDICATES: &[PredicatePlugin] = &[
+pub(crate) const PREDICATES: &[PredicatePlugin] = &[
     PredicatePlugin {
         class: "org.apache.kafka.connect.transforms.predicates.HasHeaderKey",
         keys: &[ConfigKey::new("name", Type::String, Importance::Medium, "The header that must be present.")
@@ -57,7 +57,7 @@ pub const PREDICATES: &[PredicatePlugin] = &[
 
 impl PredicatePlugin {
     /// Finds a predicate by its fully qualified or simple class name.
-    pub fn find(name: &str) -> Option<&'static Self> {
+    pub(crate) fn find(name: &str) -> Option<&'static Self> {
         PREDICATES.iter().find(|plugin| name == plugin.class || plugin.class.rsplit('.').next() == Some(name))
     }
 }

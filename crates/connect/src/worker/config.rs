@@ -163,7 +163,7 @@ const KEYS: &[ConfigKey] = &[
 
 /// A worker's configuration. Settings that it does not know go to its producers, consumers and admin clients.
 #[derive(Clone, Debug)]
-pub struct WorkerConfig {
+pub(crate) struct WorkerConfig {
     config: Config,
 }
 
@@ -172,7 +172,7 @@ impl WorkerConfig {
     ///
     /// # Errors
     /// A missing or invalid setting.
-    pub fn parse(properties: &Properties) -> Result<Self> {
+    pub(crate) fn parse(properties: &Properties) -> Result<Self> {
         Ok(Self { config: Config::parse(&[KEYS], properties)? })
     }
 
@@ -214,7 +214,7 @@ impl WorkerConfig {
     }
 
     /// Returns all properties, unparsed.
-    pub fn originals(&self) -> &Properties {
+    pub(crate) fn originals(&self) -> &Properties {
         self.config.originals()
     }
 

@@ -6,13 +6,13 @@ macro_rules! counters {
     ($($name:ident $about:literal,)*) => {
         /// A task's counters. They reset when it restarts.
         #[derive(Debug, Default)]
-        pub struct TaskMetrics {
+        pub(crate) struct TaskMetrics {
             $(#[doc = $about] pub $name: AtomicU64,)*
         }
 
         impl TaskMetrics {
             /// Returns the name, description and value of each counter.
-            pub fn values(&self) -> Vec<(&'static str, &'static str, u64)> {
+            pub(crate) fn values(&self) -> Vec<(&'static str, &'static str, u64)> {
                 vec![$((stringify!($name), $about, self.$name.load(Ordering::Relaxed)),)*]
             }
         }

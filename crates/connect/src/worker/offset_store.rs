@@ -10,11 +10,11 @@ use crate::error::Result;
 use crate::record::OffsetMap;
 
 /// A source partition with its offset. `None` deletes the offset.
-pub type SourceOffset = (Arc<OffsetMap>, Option<OffsetMap>);
+pub(crate) type SourceOffset = (Arc<OffsetMap>, Option<OffsetMap>);
 
 /// Stores source offsets, separately for each connector.
 #[async_trait]
-pub trait OffsetStore: Send + Sync {
+pub(crate) trait OffsetStore: Send + Sync {
     /// Returns a connector's offsets, including all that any worker stored before this call.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! The schemas that a sink from 1.2 on gets for the types that Connect lacks, and for the properties that a JSON schema does not list.
+//! The schemas that a sink gets for the types that Connect lacks, and for the properties that a JSON schema does not list.
 //!
 //! Debezium's names serve where they exist, because the sinks know them.
 
