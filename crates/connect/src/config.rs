@@ -110,7 +110,7 @@ pub enum Validator {
     OneOfAnyCase(&'static [&'static str]),
     /// A non-empty string.
     NonEmpty,
-    /// A custom check. Its error is appended to `Invalid value x for configuration y: `.
+    /// A custom check. The error that the check returns is appended to `Invalid value x for configuration y: `.
     Check(fn(&str) -> Result<(), String>),
 }
 
@@ -119,23 +119,23 @@ pub enum Validator {
 pub struct ConfigKey {
     /// The key's name.
     pub name: &'static str,
-    /// The type of its value.
+    /// The type of the key's value.
     pub kind: Type,
-    /// Its default value.
+    /// The value that applies when the key is not set.
     pub default: DefaultValue,
-    /// The constraint on its value.
+    /// The constraint on the key's value.
     pub validator: Validator,
-    /// Its importance in documentation.
+    /// The key's importance in documentation.
     pub importance: Importance,
-    /// Its documentation.
+    /// The key's documentation.
     pub doc: &'static str,
-    /// The group that a UI shows it in.
+    /// The group in which a UI shows the key.
     pub group: Option<&'static str>,
-    /// Its position in the group, from 1.
+    /// The key's position in its group, from 1.
     pub order: i32,
-    /// The width of its input field.
+    /// The width of the key's input field in a UI.
     pub width: Width,
-    /// Its display name.
+    /// The name that a UI shows for the key.
     pub display_name: Option<&'static str>,
     /// Keys whose values and recommendations depend on this one.
     pub dependents: &'static [&'static str],

@@ -58,24 +58,23 @@ impl Providers {
     /// Returns a function that replaces each secret of a configuration by its `${…}` reference.
     pub(crate) fn redactor(&self, properties: &Properties) -> impl Fn(&str) -> String + use<> {
         let mut secrets = Vec::new();
-        for (name, _) in properties
+        let references = properties
             .values()
             .flat_map(|value| value.split("${").skip(1))
-            .filter_map(|rest| rest.split_once('}'))
-        {
+            .filter_map(|rest| rest.split_once('}'));
+        for (name, _) in references {
             let reference = format!("${{{name}}}");
             let Some(secret) = self.text(&reference).ok().filter(|secret| *secret != reference) else {
                 continue;
             };
-            secrets.extend(
-                secret
-                    .split(',')
-                    .map(str::trim)
-                    .filter(|part| !part.is_empty())
-                    .map(|part| (part.to_owned(), reference.clone())),
-            );
+            // A message may quote a single item of a list, so each item counts as a secret.
+            let items = secret.split(',').map(str::trim).filter(|item| !item.is_empty());
+            secrets.extend(items.map(|item| (item.to_owned(), reference.clone())));
         }
+
+        // The longest secrets come first, so that a secret which begins with another is replaced as a whole.
         secrets.sort_by_key(|(secret, _)| std::cmp::Reverse(secret.len()));
+
         move |text| {
             let (mut redacted, mut rest) = (String::new(), text);
             while let Some(next) = rest.chars().next() {
@@ -95,6 +94,7 @@ impl Providers {
         }
     }
 
+    /// Resolves the references in one value.
     fn text(&self, value: &str) -> Result<String> {
         self.declared.expand(value, &Restricted).map_err(config_error)
     }

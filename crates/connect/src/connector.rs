@@ -54,13 +54,14 @@ pub trait Connector: Send + Sync {
     /// The call is retried if the error is retriable.
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>>;
 
-    /// Takes topics that a source has written, and keeps only those that it certainly does not write with these configs. `ottla status`
-    /// warns if they still have readers. It is called without `start`, and must not block.
+    /// Takes the topics that a source has written, and keeps only those that the source certainly does not write with
+    /// these configs. `ottla status` warns if such a topic still has readers. The worker calls this without `start`,
+    /// and the call must not block.
     fn keep_abandoned_topics(&self, _config: &Config, _tasks: &[Properties], topics: &mut BTreeSet<String>) {
         topics.clear();
     }
 
-    /// Stops the connector. Its tasks have already stopped.
+    /// Stops the connector. The connector's tasks have already stopped.
     async fn stop(&mut self) {}
 
     /// Validates offsets that are about to be stored for the stopped connector, and alters any that it
@@ -170,25 +171,27 @@ pub trait SinkTask: Send {
         Ok(DestinationContent::Unknown)
     }
 
-    /// Returns whether JSON is read with the schema that its record's header names. A sink that writes JSON or text returns false, and
-    /// gets dates and decimals as the topic has them. The worker asks once, after `start`.
+    /// Returns whether JSON is read with the schema that its record's header names. A sink that writes JSON or text
+    /// returns false, and gets dates and decimals as the topic has them. The worker asks once, after `start`.
     fn uses_schemas(&self) -> bool {
         true
     }
 
-    /// The tables or other destinations that it has open, each with an id that changes when it is recreated. The worker then fails the
-    /// task until its offsets are reset, because the new one lacks the earlier records.
+    /// Returns the name and id of each table or other destination that the sink has open. The id must change when the
+    /// destination is recreated. The worker then fails the task until its offsets are reset, because the new
+    /// destination lacks the earlier records.
     fn destinations(&self) -> Vec<(&str, &str)> {
         Vec::new()
     }
 
-    /// Whether it reports [`Self::unwritten`] partitions, so that a destination may be a new one.
+    /// Returns whether the sink implements [`Self::unwritten`]. If so, the worker fills a new or recreated destination
+    /// from the start of the topics, instead of failing the task.
     fn fills_new_destinations(&self) -> bool {
         false
     }
 
-    /// Returns those of these open partitions of which a destination has no record. They are read from their start, unless a user has
-    /// set their offsets.
+    /// Returns those of the given open partitions of which a destination has no record. The worker reads these
+    /// partitions from their start, unless a user has set their offsets.
     async fn unwritten(&mut self, _partitions: &[TopicPartition]) -> Result<Vec<TopicPartition>> {
         Ok(Vec::new())
     }
@@ -209,7 +212,7 @@ pub trait SinkTask: Send {
     /// A non-retriable error fails the task. Use `context.report(…)` for a single bad record.
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()>;
 
-    /// Returns the bytes buffered between calls of `put`. They count towards `task.memory.max.bytes`.
+    /// Returns the bytes buffered between calls of `put`, which count towards `task.memory.max.bytes`.
     fn kept_bytes(&self) -> usize {
         0
     }
@@ -250,10 +253,11 @@ pub trait SinkTask: Send {
 pub enum DestinationContent {
     /// The sink cannot tell.
     Unknown,
-    /// It has no rows, or does not exist.
+    /// The destination has no rows, or does not exist.
     Empty,
-    /// It has rows from anywhere.
+    /// The destination has rows, whose origin is unknown.
     Rows,
-    /// It has rows that this connector has written from a topic with this identity, and with the name of the record's.
+    /// The destination has rows that this connector has written from a topic with this identity. That topic had the
+    /// same name as the record's topic.
     RowsOf(crate::TopicIdentity),
 }

@@ -309,7 +309,7 @@ pub(crate) const OTTLA: &[ConfigKey] = &[
     .shown(COMMON, 16, Width::Short, "Implementation"),
 ];
 
-/// Not in [`OTTLA`], because an external plugin may have a key of this name with another type.
+/// The key `strict`. It is not in [`OTTLA`], because an external plugin may have a key of this name with another type.
 pub(crate) const STRICT: ConfigKey = ConfigKey::new(
     "strict",
     Type::Boolean,

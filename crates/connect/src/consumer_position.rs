@@ -9,7 +9,8 @@ pub async fn current(consumer: &Consumer, partition: &TopicPartition) -> Option<
     Some(tokio::time::timeout(Duration::ZERO, consumer.position(partition)).await.ok()?.ok()?.0)
 }
 
-/// Returns where to resume from an offset that did not come from [`current`], and so may be that of a marker.
+/// Returns where to resume from a stored offset that did not come from [`current`], and so may point at a transaction
+/// marker. If only that one offset has expired, no record was lost, and the consumer resumes at the start of the log.
 pub fn resume_at(partition: &TopicPartition, stored: i64, log_start: i64) -> i64 {
     if stored.checked_add(1) != Some(log_start) {
         return stored;

@@ -70,13 +70,13 @@ pub trait Converter: Send + Sync {
 /// The definition of a converter class.
 #[derive(Clone, Copy, Debug)]
 pub struct ConverterPlugin {
-    /// Its fully qualified Java class name.
+    /// The converter's fully qualified Java class name.
     pub class: &'static str,
-    /// Its config keys, without the prefix.
+    /// The converter's config keys, without the prefix.
     pub keys: &'static [ConfigKey],
-    /// Whether it can convert headers.
+    /// Whether the converter can convert headers.
     pub header: bool,
-    /// Whether it can convert keys and values.
+    /// Whether the converter can convert keys and values.
     pub value: bool,
     make: fn(&Config) -> Result<Box<dyn Converter>>,
 }
@@ -155,12 +155,12 @@ impl ConverterPlugin {
         })
     }
 
-    /// The built-in converters, then those of plugins.
+    /// Returns the built-in converters, followed by those of plugins.
     pub(crate) fn all() -> impl Iterator<Item = &'static Self> {
         CONVERTERS.iter().chain(crate::external::converters())
     }
 
-    /// A key and value converter of a plugin.
+    /// Defines a converter that a plugin provides. It converts keys and values, but not headers.
     pub(crate) fn external(class: &'static str, keys: &'static [ConfigKey]) -> Self {
         Self { header: false, ..of(class, keys, crate::external::start_converter) }
     }
@@ -174,6 +174,7 @@ pub fn make(class: &str, properties: &Properties) -> Result<Box<dyn Converter>> 
     let plugin = ConverterPlugin::find(class).ok_or_else(|| {
         Error::config(format!("Class {class} could not be found: no converter has this name."))
     })?;
+
     let mut properties = properties.clone();
     properties.entry(TYPE.name.to_owned()).or_insert_with(|| "value".to_owned());
     properties.insert(CLASS.to_owned(), plugin.class.to_owned());

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use crate::config::{Config, ConfigKey, Importance, Properties, Type, Validator};
 use crate::config_providers::Providers;
 use crate::error::Result;
-use crate::herder::{Assignment, Parts, Share};
+use crate::herder::{AssignedWork, Assignment, HerderParts};
 use crate::standalone::{Endpoint, Surroundings, Worker, cluster_id, listen, run};
 use crate::store::{Configs, Log, Offsets, Replay, Statuses, TopicLog, TopicSettings};
 use crate::worker::{WorkerConfig, admin_options};
@@ -88,7 +88,8 @@ pub async fn start(properties: &Properties, surroundings: Surroundings) -> Resul
     start_on(properties, surroundings, None, false).await
 }
 
-/// A worker that `is_alone` joins no group, so it resumes at once after a crash.
+/// Starts a worker whose state is in topics. A worker that `is_alone` joins no group, so it resumes at once after a
+/// crash.
 pub(crate) async fn start_on(
     properties: &Properties,
     surroundings: Surroundings,
@@ -97,18 +98,21 @@ pub(crate) async fn start_on(
 ) -> Result<Worker> {
     let worker = WorkerConfig::parse(properties)?;
     worker.check_unused(KEYS)?;
-    let own = Config::parse(&[KEYS], properties)?;
+    let config = Config::parse(&[KEYS], properties)?;
+
     let endpoint = match endpoint {
         Some(endpoint) => endpoint,
         None => listen(&worker).await?,
     };
     let (worker_id, url) = (endpoint.worker_id.clone(), endpoint.url());
     let cluster_id = cluster_id(&worker).await?;
+
     let cluster = admin_options(&worker.for_itself()?, &Properties::new())?.connect().await?;
-    let topics = storage_topics::settings(&own);
+    let topics = storage_topics::settings(&config);
     let admin = client::Admin::of(cluster.clone());
-    let check_topics = || storage_topics::check(&admin, &topics, own.boolean(AUTOMATIC_CREATION));
+    let check_topics = || storage_topics::check(&admin, &topics, config.boolean(AUTOMATIC_CREATION));
     check_topics().await?;
+
     let [configs, statuses, offsets] = topics.clone();
     let configs = Configs::open(async |replay| open(&worker, &configs, replay).await).await?;
     let statuses = if is_alone {
@@ -122,8 +126,10 @@ pub(crate) async fn start_on(
     } else {
         Statuses::open(async |replay| open(&worker, &statuses, replay).await).await?
     };
+
     let offsets = Offsets::open(async |replay| {
-        // A killed task may have left a transaction open in this topic, which only its restart aborts. Each read catches up.
+        // The start does not wait for the end of this topic. A killed task may have left a transaction open there,
+        // which only the task's restart aborts. Each later read catches up instead.
         let log: Box<dyn Log> = Box::new(TopicLog::start(&worker, &offsets, replay).await?);
         if let Some(file) = properties.get("offset.storage.file.filename").filter(|_| is_alone) {
             crate::embedded::import_offsets(file, &*log).await?;
@@ -131,21 +137,23 @@ pub(crate) async fn start_on(
         Ok(log)
     })
     .await?;
-    // A mirror may have replaced a topic before its reader started.
+
+    // The topics are checked again, because a mirror may have replaced one before its reader started.
     check_topics().await?;
 
     let options = MembershipOptions {
-        group_id: own.string("group.id").to_owned(),
+        group_id: config.string("group.id").to_owned(),
         protocol_type: "connect".to_owned(),
-        session_timeout: own.millis("session.timeout.ms"),
-        rebalance_timeout: own.millis("rebalance.timeout.ms"),
+        session_timeout: config.millis("session.timeout.ms"),
+        rebalance_timeout: config.millis("rebalance.timeout.ms"),
     };
     let (assignment, assigned) = watch::channel(if is_alone {
-        Assignment { generation: 0, leader: None, share: Share::Everything }
+        Assignment { generation: 0, leader: None, work: AssignedWork::Everything }
     } else {
         Assignment::default()
     });
-    let parts = Parts {
+
+    let parts = HerderParts {
         providers: surroundings.providers.map_or_else(|| Providers::parse(properties), Ok)?,
         plugins: crate::external::load(surroundings.plugins, properties)
             .await
@@ -155,18 +163,20 @@ pub(crate) async fn start_on(
         configs,
         statuses,
         offsets: Arc::new(offsets),
-        exactly_once: own
+        exactly_once: config
             .string("exactly.once.source.support")
             .eq_ignore_ascii_case("enabled")
-            .then(|| own.string("group.id").to_owned()),
+            .then(|| config.string("group.id").to_owned()),
         assignment: assigned,
     };
+
     let mut worker = run(parts, endpoint, cluster_id, surroundings.levels);
     if is_alone {
         return Ok(worker);
     }
+
     let member = member::Member {
-        heartbeat: own.millis("heartbeat.interval.ms").max(Duration::from_millis(1)),
+        heartbeat: config.millis("heartbeat.interval.ms").max(Duration::from_millis(1)),
         session: options.session_timeout,
         group: Arc::new(GroupMember::new(cluster.clone(), options.clone())),
         peers: failure_detector::Peers::default(),
@@ -176,8 +186,8 @@ pub(crate) async fn start_on(
         assignment,
         work: protocol::Work::default(),
     };
-    let (end, ended) = watch::channel(false);
-    worker.membership = Some((end, tokio::spawn(member.run(ended))));
+    let (stop, stopped) = watch::channel(false);
+    worker.membership = Some((stop, tokio::spawn(member.run(stopped))));
     Ok(worker)
 }
 

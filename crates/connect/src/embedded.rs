@@ -1,7 +1,8 @@
 //! A worker inside another program, on a listener that the program has bound.
 //!
-//! With `group.id` it is a distributed worker. Otherwise it runs alone: with `config.storage.topic` it keeps connectors and
-//! offsets in topics and its sources are exactly-once, and without it is a standalone worker.
+//! With `group.id`, the worker is a distributed worker. Otherwise it runs alone. With `config.storage.topic`, a lone
+//! worker keeps connectors and offsets in topics, and its sources are exactly-once. Without that setting, it is a
+//! standalone worker.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,7 +32,9 @@ pub async fn start(
     if !properties.contains_key("config.storage.topic") {
         return standalone::start_on(properties, surroundings, endpoint).await;
     }
-    let (mut properties, is_alone) = (properties.clone(), !properties.contains_key("group.id"));
+
+    let mut properties = properties.clone();
+    let is_alone = !properties.contains_key("group.id");
     if is_alone {
         properties.insert("group.id".to_owned(), "ottla-connect".to_owned());
         properties.entry("exactly.once.source.support".to_owned()).or_insert_with(|| "enabled".to_owned());
@@ -45,11 +48,14 @@ pub(crate) async fn import_offsets(file: &str, log: &dyn Log) -> Result<()> {
     if !path.exists() {
         return Ok(());
     }
+
     let entries = Arc::new(Mutex::new(Vec::new()));
     let collected = entries.clone();
     FileLog::open(path, Arc::new(move |key, value| collected.lock().push((key.clone(), value.cloned()))))?;
     let entries = std::mem::take(&mut *entries.lock());
     log.append(entries).await?;
+
+    // The file is renamed only once the log has the offsets, so that a crash in between repeats the import.
     let retire = || {
         std::fs::rename(path, format!("{file}.imported"))?;
         std::fs::File::open(path.with_file_name("."))?.sync_all()

@@ -16,7 +16,7 @@ pub enum ErrorKind {
     Fatal,
 }
 
-/// An error whose message appears in the connector's status. It should name the operation, its target and the
+/// An error whose message appears in the connector's status. The message should name the operation, its target and the
 /// cause.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -75,13 +75,15 @@ impl Error {
         self.kind == ErrorKind::Retriable
     }
 
-    /// Marks a record as one that its destination may accept later, as when the row that it refers to has arrived.
+    /// Marks an error about a record that the destination may accept later, for example once a row that the record
+    /// refers to has arrived. A task that fails with such an error is restarted.
     #[doc(hidden)]
     pub fn depending_on_destination(self) -> Self {
         Self { depends_on_external_state: true, ..self }
     }
 
-    /// Marks an error that a change in the schema registry may end, as when a mirrored schema has arrived.
+    /// Marks an error that a change in the schema registry may end, for example the arrival of a mirrored schema. A
+    /// task that fails with such an error is restarted.
     pub(crate) fn depending_on_registry(self) -> Self {
         Self { depends_on_external_state: true, ..self }
     }
@@ -91,7 +93,8 @@ impl Error {
         Self { remedy: Some(remedy), ..self }
     }
 
-    /// Marks an error that only a reset of the connector's offsets ends. `ottla status` then shows those commands.
+    /// Marks an error that only a reset of the connector's offsets ends. `ottla status` then shows the commands for
+    /// the reset.
     #[must_use]
     pub fn needing_reset(self) -> Self {
         Self { needs_reset: true, ..self }

@@ -1,4 +1,5 @@
-//! Connectors, transforms and converters in child processes: those with a manifest, and Java ones in their JARs. `docs/reference/plugins.md` has the protocol.
+//! Connectors, transforms and converters that run in child processes: plugins with a manifest, and Java plugins in
+//! their JARs. `docs/reference/plugins.md` has the protocol.
 //!
 //! Invariant: a command comes only from the worker's `plugin.path`. A connector's configuration selects a plugin by its class.
 
@@ -66,7 +67,7 @@ impl Settings {
 struct External {
     plugin: Plugin,
     command: Arc<Command>,
-    /// Whether it may read settings that it does not declare.
+    /// Whether the connector may read settings that it does not declare.
     has_undeclared_settings: bool,
 }
 
@@ -82,16 +83,17 @@ struct Loaded {
     settings: Settings,
     /// The built-in connectors, then the external ones.
     all: &'static [Plugin],
-    /// With those that plugins replace.
+    /// All built-in connectors, including those that plugins replace.
     builtin: Vec<Plugin>,
-    /// With those that built-in ones hide.
+    /// All connectors of plugins, including those that built-in connectors hide.
     external: Vec<External>,
     transforms: Vec<Stage<TransformPlugin>>,
     converters: Vec<Stage<ConverterPlugin>>,
     problems: Vec<String>,
 }
 
-/// A [`Plugin`] has static tables and constructors without arguments, so what was found is kept for the life of the process.
+/// Locks the results of all searches so far. A [`Plugin`] has static tables and constructors without arguments, so the
+/// results are kept for the life of the process.
 fn loaded() -> MutexGuard<'static, Vec<Loaded>> {
     static LOADED: Mutex<Vec<Loaded>> = Mutex::new(Vec::new());
     LOADED.lock()
@@ -104,19 +106,23 @@ pub(crate) async fn load(builtin: &[Plugin], worker: &Properties) -> Option<&'st
     if let Some(known) = loaded().iter().find(|known| known.settings == settings) {
         return Some(known.all);
     }
+
     let discovery::Found { connectors: found, mut transforms, mut converters, problems } =
         discovery::search(&settings).await;
+
+    // A transform or converter with the class of a built-in one is used only if `plugin.replace.builtin` names it.
     let builtin_stages =
-        || TRANSFORMS.iter().map(|one| one.class).chain(CONVERTERS.iter().map(|one| one.class));
+        || TRANSFORMS.iter().map(|stage| stage.class).chain(CONVERTERS.iter().map(|stage| stage.class));
     let is_used = |class: &str| {
         builtin_stages().all(|other| other != class) || settings.replaced.iter().any(|name| name == class)
     };
-    transforms.retain(|one| is_used(one.class));
-    converters.retain(|one| is_used(one.class));
+    transforms.retain(|stage| is_used(stage.class));
+    converters.retain(|stage| is_used(stage.class));
     problems.iter().for_each(|problem| tracing::warn!("{problem}"));
+
     let (mut all, mut external) = (builtin.to_vec(), Vec::<External>::new());
-    for one in found {
-        let class = one.plugin.class;
+    for connector in found {
+        let class = connector.plugin.class;
         let is_same = |other: &Plugin| other.class == class || other.aliases.contains(&class);
         if external.iter().any(|known| known.plugin.class == class) {
             tracing::warn!("{class} is on plugin.path twice; the first is used");
@@ -124,26 +130,28 @@ pub(crate) async fn load(builtin: &[Plugin], worker: &Properties) -> Option<&'st
             tracing::info!(
                 "{class} is built in; a connector with {IMPLEMENTATION}=plugin uses the plugin instead"
             );
-            external.push(one);
+            external.push(connector);
         } else {
-            tracing::info!(version = one.plugin.version, "loaded the plugin {class}");
+            tracing::info!(version = connector.plugin.version, "loaded the plugin {class}");
             all.retain(|other| other.class != class);
-            all.push(one.plugin);
-            external.push(one);
+            all.push(connector.plugin);
+            external.push(connector);
         }
     }
+
     let classes = || {
         external
             .iter()
-            .map(|one| one.plugin.class)
-            .chain(transforms.iter().map(|one| one.class))
-            .chain(converters.iter().map(|one| one.class))
+            .map(|connector| connector.plugin.class)
+            .chain(transforms.iter().map(|stage| stage.class))
+            .chain(converters.iter().map(|stage| stage.class))
     };
     for class in settings.replaced.iter().filter(|class| classes().all(|found| found != *class)) {
         // The built-in connector must not run in place of the one that was asked for.
         tracing::warn!("{class} is in plugin.replace.builtin, but not on plugin.path");
         all.retain(|other| other.class != class);
     }
+
     let all = &*all.leak();
     loaded().push(Loaded {
         settings,
@@ -163,45 +171,51 @@ pub(crate) fn choose(plugins: &[Plugin], class: &str, config: &Properties) -> Re
     let own = loaded.iter().find(|loaded| std::ptr::eq(loaded.all, plugins));
     let (candidates, place) = match config.get(IMPLEMENTATION).map(|choice| choice.trim()) {
         Some("builtin") => (own.map_or(plugins, |own| &own.builtin).to_vec(), "built in"),
-        Some("plugin") => {
-            (own.iter().flat_map(|own| &own.external).map(|one| one.plugin).collect(), "on plugin.path")
-        }
+        Some("plugin") => (
+            own.iter().flat_map(|own| &own.external).map(|external| external.plugin).collect(),
+            "on plugin.path",
+        ),
         _ => return Ok(find_plugin(plugins, class).copied()),
     };
     let missing = || Error::config(format!("{class} is not {place}, as {IMPLEMENTATION} requires"));
     find_plugin(&candidates, class).map(|found| Some(*found)).ok_or_else(missing)
 }
 
-/// The plugin that a connector's configuration names.
+/// Returns the plugin that a connector's configuration names.
 fn find(config: &Properties) -> Result<External> {
     let class = config.get("connector.class").map_or("", |class| class.trim());
     let within = |loaded: &Loaded| {
         let listed = find_plugin(loaded.all, class);
-        let exact =
-            loaded.external.iter().find(|one| listed.is_some_and(|listed| listed.class == one.plugin.class));
-        exact.or_else(|| loaded.external.iter().find(|one| one.plugin.answers_to(class))).cloned()
+        let exact = loaded
+            .external
+            .iter()
+            .find(|external| listed.is_some_and(|listed| listed.class == external.plugin.class));
+        exact.or_else(|| loaded.external.iter().find(|external| external.plugin.answers_to(class))).cloned()
     };
     loaded().iter().rev().find_map(within).ok_or_else(|| Error::config(format!("there is no plugin {class}")))
 }
 
-/// A built-in connector may have the class of a plugin, but not its table of keys.
+/// Returns the external connector behind a plugin definition, if there is one. The key tables are compared by address,
+/// because a built-in connector may have the same class as a plugin.
 fn as_external(plugin: &Plugin) -> Option<External> {
-    let is_it =
-        |one: &&External| one.plugin.class == plugin.class && std::ptr::eq(one.plugin.keys, plugin.keys);
-    loaded().iter().flat_map(|loaded| &loaded.external).find(is_it).cloned()
+    let is_same = |external: &&External| {
+        external.plugin.class == plugin.class && std::ptr::eq(external.plugin.keys, plugin.keys)
+    };
+    loaded().iter().flat_map(|loaded| &loaded.external).find(is_same).cloned()
 }
 
 pub(crate) fn is_external(plugin: &Plugin) -> bool {
     as_external(plugin).is_some()
 }
 
-/// If several plugins have a class, the first is used.
+/// Returns the transforms or converters of all plugins, sorted by class. If several plugins have the same class, the
+/// first is used.
 fn stages<P>(kind: fn(&Loaded) -> &[Stage<P>]) -> Vec<&'static P> {
     let loaded = loaded();
     let mut all: Vec<_> = loaded.iter().rev().flat_map(kind).collect();
-    all.sort_by_key(|one| one.class);
-    all.dedup_by_key(|one| one.class);
-    all.iter().map(|one| one.plugin).collect()
+    all.sort_by_key(|stage| stage.class);
+    all.dedup_by_key(|stage| stage.class);
+    all.iter().map(|stage| stage.plugin).collect()
 }
 
 /// The transforms on `plugin.path`.
@@ -215,8 +229,12 @@ pub(crate) fn converters() -> Vec<&'static ConverterPlugin> {
 }
 
 fn command_of<P>(kind: fn(&Loaded) -> &[Stage<P>], class: &str) -> Result<Arc<Command>> {
-    let found =
-        loaded().iter().rev().flat_map(kind).find(|one| one.class == class).map(|one| one.command.clone());
+    let found = loaded()
+        .iter()
+        .rev()
+        .flat_map(kind)
+        .find(|stage| stage.class == class)
+        .map(|stage| stage.command.clone());
     found.ok_or_else(|| Error::config(format!("there is no plugin {class}")))
 }
 
@@ -225,7 +243,7 @@ pub(crate) fn has_undeclared_settings(plugin: &Plugin) -> bool {
     as_external(plugin).is_some_and(|external| external.has_undeclared_settings)
 }
 
-/// Why plugins could not be loaded, as sentences to append to a message.
+/// Returns why plugins could not be loaded, as sentences to append to a message.
 pub(crate) fn problems() -> String {
     loaded()
         .iter()

@@ -14,9 +14,9 @@ const SIZE_MAX: u64 = 16 * 1024 * 1024;
 /// A connector's configuration and initial state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectorFile {
-    /// Its name.
+    /// The connector's name.
     pub name: String,
-    /// Its configuration, the name included.
+    /// The connector's configuration, including its name.
     pub config: Properties,
     /// `RUNNING`, `PAUSED` or `STOPPED`, if the file sets it.
     pub initial_state: Option<String>,
@@ -75,6 +75,7 @@ fn parse_connector(text: &str, extension: &str) -> Result<ConnectorFile> {
             base::config::properties::parse(text).map_err(|error| Error::config(error.to_string()))?;
         return named(properties, None, None);
     };
+
     let Json::Object(mut map) = json else {
         return Err(Error::config("a connector's configuration must be an object"));
     };

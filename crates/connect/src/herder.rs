@@ -5,8 +5,8 @@
 //!                             ├─► reconciler.rs: compares desired with running state, starts and stops
 //! group ─► assignment ────────┘
 //! ```
-//! A standalone worker is assigned everything. Invariant: nothing is started directly. After any event, the
-//! runner reconciles the running connectors and tasks with the whole desired state.
+//! A standalone worker is assigned everything. Invariant: nothing is started directly. After any event, the reconciler
+//! compares the running connectors and tasks with the whole desired state.
 
 mod health;
 mod offsets;
@@ -48,7 +48,7 @@ pub(crate) use validate::to_json as validation_to_json;
 
 /// The connectors and tasks that are assigned to this worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Share {
+pub(crate) enum AssignedWork {
     /// The worker has not joined the group yet.
     #[default]
     Nothing,
@@ -71,11 +71,11 @@ pub(crate) struct Assignment {
     /// The REST address of the leader, which writes configurations. `None` if this worker is the leader.
     pub(crate) leader: Option<String>,
     /// The assigned connectors and tasks.
-    pub(crate) share: Share,
+    pub(crate) work: AssignedWork,
 }
 
 /// The components that a [`Herder`] is built from.
-pub(crate) struct Parts {
+pub(crate) struct HerderParts {
     /// The worker configuration.
     pub(crate) worker: WorkerConfig,
     /// The available connector plugins.
@@ -105,9 +105,9 @@ pub struct Herder {
 /// Metrics and progress of a task that runs here.
 #[derive(Clone, Debug)]
 pub(crate) struct Observed {
-    /// Its counters.
+    /// The task's counters.
     pub(crate) metrics: Arc<TaskMetrics>,
-    /// Its progress, such as that of a snapshot.
+    /// The task's progress, such as that of a snapshot.
     pub(crate) progress: Option<Progress>,
 }
 
@@ -125,17 +125,18 @@ struct Shared {
     lease: Lease,
     /// Serializes the operations that write to the config store.
     writing: tokio::sync::Mutex<()>,
-    orders: mpsc::UnboundedSender<reconciler::Order>,
+    messages: mpsc::UnboundedSender<reconciler::Message>,
     /// The last assignment that was fully applied.
     done: watch::Sender<Assignment>,
     /// The running tasks, for metrics and progress.
     observed: Mutex<BTreeMap<TaskId, Arc<RunningTask>>>,
+    /// When each current finding was first seen.
     onsets: Mutex<reports::findings::Onsets>,
 }
 
 /// An internal request to the leader about a connector.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum LeaderRequest {
     /// Write these task configurations.
     Tasks(Vec<Properties>),
     /// Fence the connector's zombie source tasks.
@@ -144,21 +145,21 @@ pub(crate) enum Asked {
 
 /// Forwards a request to a remote leader. It takes the leader's address, the connector's name and the
 /// request.
-pub(crate) type Forward = Arc<dyn Fn(String, String, Asked) -> Forwarded + Send + Sync>;
+pub(crate) type Forward = Arc<dyn Fn(String, String, LeaderRequest) -> Forwarded + Send + Sync>;
 
 /// The future of a forwarded request.
 pub(crate) type Forwarded = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
 impl Herder {
-    /// Starts the herder and its runner. `forward` sends internal requests to a remote leader.
-    pub(crate) fn start(parts: Parts, forward: Forward) -> (Self, Running) {
+    /// Starts the herder and its reconciler. `forward` sends internal requests to a remote leader.
+    pub(crate) fn start(parts: HerderParts, forward: Forward) -> (Self, Running) {
         Self::start_with(parts, forward, Access::default())
     }
 
     /// Like [`Self::start`]. The users and ACLs of `access` apply to the owners of connectors.
-    pub(crate) fn start_with(parts: Parts, forward: Forward, access: Access) -> (Self, Running) {
+    pub(crate) fn start_with(parts: HerderParts, forward: Forward, access: Access) -> (Self, Running) {
         crate::path_policy::configure(parts.worker.values());
-        let (orders, queue) = mpsc::unbounded_channel();
+        let (messages, queue) = mpsc::unbounded_channel();
         let worker = Arc::new(parts.worker);
         let shared = Arc::new(Shared {
             owners: Owners::new(access, worker.clone()),
@@ -173,19 +174,20 @@ impl Herder {
             assignment: parts.assignment,
             lease: Lease::default(),
             writing: tokio::sync::Mutex::default(),
-            orders,
+            messages,
             done: watch::channel(Assignment::default()).0,
             observed: Mutex::default(),
             onsets: Mutex::default(),
         });
         let herder = Self { shared };
+
         let (end, ended) = watch::channel(false);
-        let own = herder.clone();
+        let background = herder.clone();
         let task = tokio::spawn(async move {
             tokio::select! {
-                () = reconciler::run(own.clone(), forward, queue, ended) => {}
-                () = own.shared.owners.maintain() => {}
-                never = own.sample_findings() => match never {},
+                () = reconciler::run(background.clone(), forward, queue, ended) => {}
+                () = background.shared.owners.maintain() => {}
+                never = background.sample_findings() => match never {},
             }
         });
         (herder, Running { end, task })
@@ -232,7 +234,7 @@ impl Herder {
     }
 
     /// Subscribes to the last assignment that was fully applied.
-    pub(crate) fn carried_out(&self) -> watch::Receiver<Assignment> {
+    pub(crate) fn applied_assignment(&self) -> watch::Receiver<Assignment> {
         self.shared.done.subscribe()
     }
 
@@ -249,14 +251,14 @@ impl Herder {
     /// Returns the metrics and progress of the tasks on this worker.
     pub(crate) fn observe(&self) -> BTreeMap<TaskId, Observed> {
         let observed = self.shared.observed.lock();
-        let each = observed.iter().map(|(id, task)| {
+        let entries = observed.iter().map(|(id, task)| {
             (id.clone(), Observed { metrics: task.metrics.clone(), progress: task.progress() })
         });
-        each.collect()
+        entries.collect()
     }
 }
 
-/// A handle on the herder's runner. [`Running::stop`] shuts it down.
+/// A handle on the herder's reconciler. [`Running::stop`] shuts it down.
 pub(crate) struct Running {
     end: watch::Sender<bool>,
     task: tokio::task::JoinHandle<()>,

@@ -1,7 +1,7 @@
-//! For how long a worker's tasks are certain to run nowhere else.
+//! The lease: for how long a worker's tasks are certain to run nowhere else.
 //!
-//! A worker that was paused, or cut off, learns only from its next heartbeat that others have taken over. Until then, its sinks
-//! would write old records over those of their successors.
+//! A worker that was suspended, or cut off from the network, learns only from its next heartbeat that others have
+//! taken over. Without a lease, its sinks would meanwhile write old records over those of their successors.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::error::{Error, Result};
 
-/// That of a worker without a group never ends.
+/// The time until which the worker's assignment is valid. The lease of a worker without a group never ends.
 #[derive(Clone, Default)]
 pub(crate) struct Lease(Arc<Mutex<Option<Instant>>>);
 

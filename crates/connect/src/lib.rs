@@ -14,6 +14,19 @@
 //!
 //! Invariant: a connector sees Kafka only through its records and its context. The worker handles converters,
 //! transforms, retries, offsets and the dead letter queue.
+//!
+//! # Reading order
+//!
+//! To write a connector, read [`Connector`], [`SourceTask`] or [`SinkTask`], and then [`data`] and [`config`].
+//! [`preview`] and [`standalone`] run a connector.
+//!
+//! To follow a worker from the top down, read these modules:
+//!
+//! 1. [`standalone`], [`distributed`] and [`embedded`] start a worker in each of the three modes.
+//! 2. `rest` serves the REST API, and passes each request to the herder.
+//! 3. `herder` writes the desired state to the `store`, and starts and stops connectors and tasks to match it.
+//! 4. `worker` runs one connector or task, with its [`converter`]s and its `transform`s.
+//! 5. [`external`] runs the plugins that are not built in, as child processes.
 
 pub mod config;
 mod config_providers;

@@ -31,20 +31,21 @@ use quotas::Quotas;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// As it is stored with a connector's configuration.
+/// The owner of a connector, as stored with the connector's configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Owner {
-    /// Such as `User:alice`.
+    /// The owner's principal, such as `User:alice`.
     pub(crate) principal: String,
     /// Where the request came from, for ACLs that name a host.
     pub(crate) address: IpAddr,
-    /// If so, the connector runs only while the user has one.
+    /// Whether the user had a SCRAM password when it became the owner. If so, the connector runs only while the user
+    /// has one.
     #[serde(default)]
     pub(crate) has_scram_password: bool,
 }
 
 impl Owner {
-    /// The principal without its type.
+    /// Returns the principal without its type, such as `alice`.
     fn name(&self) -> &str {
         self.principal.split_once(':').map_or(&self.principal, |(_, name)| name)
     }
@@ -55,7 +56,7 @@ struct Account {
     owner: Owner,
     /// The permissions, or why none of the owner's connectors may run.
     standing: Mutex<std::result::Result<Caller, String>>,
-    /// Shared by the accounts of one user.
+    /// The user's quotas. A user has one account for each address, and all of them share these quotas.
     quotas: Arc<Quotas>,
 }
 
@@ -65,12 +66,12 @@ pub(crate) struct Owners {
     worker: Arc<WorkerConfig>,
     admin: OnceCell<Admin>,
     accounts: Mutex<BTreeMap<Owner, Weak<Account>>>,
-    /// Held during a refresh. Whether the last attempt to read the quotas failed.
+    /// The lock that is held during a refresh. Its value says whether the last attempt to read the quotas failed.
     refreshing: tokio::sync::Mutex<bool>,
     refreshed: Notify,
 }
 
-async fn in_time<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
+async fn with_timeout<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
     let response = tokio::time::timeout(REQUEST_TIMEOUT, request).await;
     response.unwrap_or_else(|_| Err(Error::retriable("the cluster does not respond")))
 }
@@ -100,7 +101,8 @@ impl Owners {
     }
 
     async fn scram_users(&self) -> Result<BTreeSet<String>> {
-        in_time(async { Ok(self.admin().await?.describe_scram_users().await?.into_keys().collect()) }).await
+        with_timeout(async { Ok(self.admin().await?.describe_scram_users().await?.into_keys().collect()) })
+            .await
     }
 
     /// Returns the owner to store for a user.
@@ -119,7 +121,7 @@ impl Owners {
         let principal =
             Principal::parse(&owner.principal).ok_or_else(|| Error::config("it is not a principal"))?;
         let caller = self.access.permissions_of(&principal, owner.address);
-        in_time(async { caller.await.map_err(|error| Error::retriable(error.to_string())) }).await
+        with_timeout(async { caller.await.map_err(|error| Error::retriable(error.to_string())) }).await
     }
 
     /// Returns the account of an owner, after its first check.
@@ -129,12 +131,14 @@ impl Owners {
             if let Some(known) = accounts.get(owner).and_then(Weak::upgrade) {
                 return known;
             }
-            let same_user =
-                accounts.values().filter_map(Weak::upgrade).find(|one| one.owner.name() == owner.name());
+            let same_user = accounts
+                .values()
+                .filter_map(Weak::upgrade)
+                .find(|account| account.owner.name() == owner.name());
             let account = Arc::new(Account {
                 owner: owner.clone(),
                 standing: Mutex::new(Err(format!("its owner {} cannot be checked now", owner.principal))),
-                quotas: same_user.map(|one| one.quotas.clone()).unwrap_or_default(),
+                quotas: same_user.map(|account| account.quotas.clone()).unwrap_or_default(),
             });
             accounts.insert(owner.clone(), Arc::downgrade(&account));
             account
@@ -161,24 +165,32 @@ impl Owners {
         self.refreshed.notified().await;
     }
 
+    /// Reads the current passwords, quotas and permissions, and updates these accounts.
     async fn refresh(&self, accounts: &[Arc<Account>]) {
         let mut lacks_quotas = self.refreshing.lock().await;
         let needs_users = accounts.iter().any(|account| account.owner.has_scram_password);
         let users = if needs_users { self.scram_users().await } else { Ok(BTreeSet::new()) };
-        let quotas = in_time(async { Ok(self.admin().await?.describe_client_quotas().await?) }).await;
-        if let (Err(error), false) = (&quotas, std::mem::replace(&mut *lacks_quotas, quotas.is_err())) {
+        let quotas = with_timeout(async { Ok(self.admin().await?.describe_client_quotas().await?) }).await;
+        // A failure is logged only once, until the quotas can be read again.
+        let had_failed = std::mem::replace(&mut *lacks_quotas, quotas.is_err());
+        if let Err(error) = &quotas
+            && !had_failed
+        {
             tracing::warn!(%error, "cannot read the quotas, so connectors keep those that are known");
         }
+
         for account in accounts {
-            let Account { owner, standing, quotas: own } = &**account;
+            let Account { owner, standing, quotas: user_quotas } = &**account;
             if let Ok(table) = &quotas {
-                own.follow(table, owner.name());
+                user_quotas.follow(table, owner.name());
             }
             let has_password = match &users {
                 _ if !owner.has_scram_password => Ok(true),
                 users => users.as_ref().map(|users| users.contains(owner.name())).map_err(Clone::clone),
             };
             let permissions = self.permissions(owner).await;
+
+            // A check that fails never withdraws permissions: the last result holds until the next check succeeds.
             let mut standing = standing.lock();
             match (has_password, permissions) {
                 (Ok(false), _) => {

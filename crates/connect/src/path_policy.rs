@@ -19,9 +19,10 @@ static POLICY: RwLock<Policy> = RwLock::new(Policy { allowed: BTreeSet::new(), d
 /// Linux follows at most this many symbolic links in a path.
 const LINKS_MAX: usize = 40;
 
-/// The longest entry that contains a path decides. An allowed entry wins over the same denied one.
+/// The allowed and the denied paths. The longest entry that contains a path decides, and an allowed entry wins over
+/// the same denied one.
 struct Policy {
-    /// If it is empty, all that is not denied is allowed.
+    /// The allowed paths. If there are none, everything that is not denied is allowed.
     allowed: BTreeSet<PathBuf>,
     denied: BTreeSet<PathBuf>,
 }
@@ -83,6 +84,7 @@ pub fn key_files(settings: &Properties) -> Vec<PathBuf> {
             );
         }
     }
+
     // Kerberos accepts a scheme before a path.
     let spellings = files.iter().map(|file| file.trim()).flat_map(|file| {
         let plain = file.trim_start_matches("FILE:").trim_start_matches("file:");
@@ -122,16 +124,19 @@ impl Policy {
         !self.allowed.is_empty() || !self.denied.is_empty()
     }
 
-    /// Entries are resolved at each check, because a renewal may point a link elsewhere.
+    /// Returns whether a connector may use a path. The entries are resolved at each check, because the renewal of a
+    /// key may point a link elsewhere.
     fn allows(&self, path: &Path) -> bool {
         if !self.is_restricted() {
             return true;
         }
+
         let Some(Resolved { target, links }) = resolve(path) else { return false };
         let entries = |paths: &BTreeSet<PathBuf>| -> Vec<PathBuf> {
             paths.iter().filter_map(|path| Some(resolve(path)?.target)).collect()
         };
         let (allowed, denied) = (entries(&self.allowed), entries(&self.denied));
+
         let decision = |path: &Path| {
             path.ancestors().find_map(|place| {
                 let is_in = |entries: &[PathBuf]| entries.iter().any(|entry| entry == place);
@@ -141,16 +146,18 @@ impl Policy {
                 if is_in(&allowed) { Some(true) } else { is_denied().then_some(false) }
             })
         };
-        // A link in a denied directory may lead to a key that is kept elsewhere, and could be moved or deleted.
+
+        // The links on the way are checked too. A link in a denied directory may lead to a key that is kept elsewhere,
+        // and a connector could move or delete that link.
         decision(&target).unwrap_or(self.allowed.is_empty())
             && (allowed.contains(&target) || links.iter().all(|link| decision(link) != Some(false)))
     }
 }
 
 struct Resolved {
-    /// Absolute, and without links or `..`.
+    /// The path that the links lead to: absolute, and without links or `..`.
     target: PathBuf,
-    /// Where the links on the way are.
+    /// The locations of the symbolic links that were followed.
     links: Vec<PathBuf>,
 }
 

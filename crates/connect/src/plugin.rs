@@ -8,16 +8,16 @@ use crate::connector::{Connector, SinkTask, SourceTask};
 pub struct Plugin {
     /// The fully qualified Java class name, as in `connector.class`.
     pub class: &'static str,
-    /// Other fully qualified names for it. The short forms (`FileStreamSource`, `FileStreamSourceConnector`)
+    /// Other fully qualified names of the class. The short forms (`FileStreamSource`, `FileStreamSourceConnector`)
     /// need no entry.
     pub aliases: &'static [&'static str],
-    /// Its version, for `/connector-plugins`.
+    /// The connector's version, for `/connector-plugins`.
     pub version: &'static str,
-    /// Its own config keys. The worker adds those that all connectors have.
+    /// The connector's own config keys. The worker adds the keys that all connectors have.
     pub keys: &'static [ConfigKey],
     /// Creates the connector.
     pub connector: fn() -> Box<dyn Connector>,
-    /// Creates its tasks, and determines whether it is a source or a sink.
+    /// Creates the connector's tasks, and determines whether it is a source or a sink.
     pub tasks: Tasks,
 }
 

@@ -46,7 +46,8 @@ pub async fn preview(
     preview_on(None, plugins, providers, given, options).await
 }
 
-/// With a worker, a sink's topics are read with that worker's client settings and converters.
+/// Like [`preview`]. If there is a `worker`, a sink's topics are read with that worker's client settings and
+/// converters.
 pub(crate) async fn preview_on(
     worker: Option<&WorkerConfig>,
     plugins: &[Plugin],
@@ -63,10 +64,12 @@ pub(crate) async fn preview_on(
     let config = Config::parse(&[connector_config::CONNECTOR, side, plugin.keys], &properties)?;
     crate::herder::check_unused(plugin, &properties)?;
     let mut chain = Chain::parse(&properties)?;
+
     let records = match plugin.tasks {
         Tasks::Source(_) => source(plugin, &config, &properties, options).await?,
         Tasks::Sink(_) => sink(worker, plugin, &config, options).await?,
     };
+
     let mut shown = Vec::new();
     for (record, offset) in records {
         shown.extend(chain.apply(record, offset)?.map(|record| show(&record)).transpose()?);
@@ -79,6 +82,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 type Records = Vec<(ConnectRecord, Option<i64>)>;
 
+/// Runs one task of a source until it has returned enough records, or until the time is up.
 async fn source(
     plugin: &Plugin,
     config: &Config,
@@ -89,6 +93,7 @@ async fn source(
     let mut running = (plugin.connector)();
     running.start(ConnectorContext::default(), config).await?;
     let tasks = running.task_configs(config, 1).await?;
+
     let mut records = Records::new();
     if let Some(task) = tasks.into_iter().next() {
         let mut properties = connector.clone();
@@ -99,6 +104,7 @@ async fn source(
         )?;
         let mut task = make();
         task.start(SourceTaskContext::for_preview(), &config).await?;
+
         let latest = Instant::now() + options.patience;
         let mut deadline = latest;
         while records.len() < options.records {
@@ -110,12 +116,13 @@ async fn source(
         }
         task.stop().await;
     }
+
     running.stop().await;
     records.truncate(options.records);
     Ok(records)
 }
 
-/// The settings of the worker beside a node, with the connector's login.
+/// Returns the settings that a node's own worker has, with the connector's login.
 fn default_worker(config: &Config, options: &PreviewOptions) -> Result<WorkerConfig> {
     let presets = [
         ("bootstrap.servers", options.bootstrap_servers.as_str()),
@@ -131,7 +138,7 @@ fn default_worker(config: &Config, options: &PreviewOptions) -> Result<WorkerCon
     WorkerConfig::parse(&settings)
 }
 
-/// Reads the topics without a group.
+/// Reads the first records of a sink's topics, without a consumer group.
 async fn sink(
     worker: Option<&WorkerConfig>,
     plugin: &Plugin,
@@ -146,6 +153,7 @@ async fn sink(
         Some(worker) => (worker, config.originals()),
         None => (&default_worker(config, options)?, &Properties::new()),
     };
+
     let key = worker::converter(worker, plugin, config, "key")?;
     let value = worker::converter(worker, plugin, config, "value")?;
     let mut reading = worker::consumer_options(worker, overrides, "", "connector-preview")?;
@@ -153,12 +161,14 @@ async fn sink(
     reading.auto_offset_reset = AutoOffsetReset::Earliest;
     let mut consumer = reading.build().await?;
     let mut formats = FormatDetection::new(worker, plugin, config, consumer.cluster())?;
+
     let mut partitions = Vec::new();
     for topic in topics {
         partitions.extend(consumer.partitions_of(topic).await?);
     }
     consumer.assign(partitions)?;
     consumer.seek_to_beginning(&[])?;
+
     let latest = Instant::now() + options.patience;
     let (mut deadline, mut records) = (latest, Records::new());
     while records.len() < options.records && Instant::now() < deadline {
@@ -175,6 +185,7 @@ async fn sink(
             deadline = latest.min(Instant::now() + PAUSE_MAX);
         }
     }
+
     records.truncate(options.records);
     Ok(records)
 }
@@ -185,6 +196,7 @@ fn show(record: &ConnectRecord) -> Result<Json> {
         "JsonConverter",
         &settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
     )?;
+
     let part = |data: &SchemaAndValue| -> Result<Json> {
         let bytes = json.write(&record.topic, data)?;
         Ok(bytes.map_or(Json::Null, |bytes| serde_json::from_slice(&bytes).unwrap_or_default()))

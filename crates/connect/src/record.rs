@@ -7,7 +7,7 @@ use client::{ConsumerRecord, RecordHeader, TopicPartition};
 use crate::data::{Headers, SchemaAndValue};
 
 /// A source partition or a source offset: connector-defined JSON from which a source resumes. Both are stored
-/// verbatim, so a connector that takes a known connector's class name must use that one's fields.
+/// verbatim, so a connector that takes the class name of a known connector must use the same fields as that connector.
 ///
 /// A field whose name begins with `ottla.` verifies that the position still means the same. The REST API omits it, so
 /// that an edited offset does not inherit it.
@@ -16,7 +16,7 @@ pub type OffsetMap = serde_json::Map<String, serde_json::Value>;
 /// A source or sink record, as transforms see it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConnectRecord {
-    /// The topic that it goes to or comes from.
+    /// The topic that the record goes to or comes from.
     pub topic: Arc<str>,
     /// The partition. If it is `None`, the producer chooses one by the key.
     pub partition: Option<i32>,
@@ -36,7 +36,7 @@ impl ConnectRecord {
         Self { topic: topic.into(), value, ..Self::default() }
     }
 
-    /// Returns its approximate memory use.
+    /// Returns the record's approximate memory use.
     pub(crate) fn memory_bytes(&self) -> usize {
         let headers = self.headers.iter().map(|header| &header.value);
         headers.chain([&self.key, &self.value]).map(|part| part.value.memory_bytes()).sum()
@@ -48,7 +48,7 @@ impl ConnectRecord {
 pub struct SourceRecord {
     /// The record to produce.
     pub record: ConnectRecord,
-    /// The source partition, such as `{"filename": "a.txt"}`. All its records share it.
+    /// The source partition, such as `{"filename": "a.txt"}`. All records of a partition share this value.
     pub source_partition: Arc<OffsetMap>,
     /// The offset to resume from once this record and all earlier ones are acknowledged. `None` if the source
     /// cannot resume here, as in the middle of a transaction; the next record with an offset then covers this
@@ -64,7 +64,7 @@ pub struct SinkRecord {
     /// The original topic and partition, unaffected by transforms. With `offset`, it uniquely identifies the
     /// record.
     pub origin: TopicPartition,
-    /// Its offset in `origin`.
+    /// The record's offset in `origin`.
     pub offset: i64,
     /// The raw record, for the dead letter queue.
     pub(crate) original: Option<Arc<ConsumerRecord>>,
@@ -83,7 +83,8 @@ impl SinkRecord {
         &self.raw_headers
     }
 
-    /// Returns whether it has the header `ottla.schema`. It then stems from a source connector, even if it was rewritten and lost its schema.
+    /// Returns whether the record has the header `ottla.schema`. Such a record stems from a source connector, even if
+    /// it was rewritten and lost its schema.
     pub fn has_schema_header(&self) -> bool {
         self.has_schema_header
     }

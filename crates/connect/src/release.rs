@@ -1,4 +1,5 @@
-//! The release that created a connector. It selects the defaults that decide a connector's output, so that an upgrade changes none.
+//! The release that created a connector. The release selects the defaults that decide a connector's output, so that an
+//! upgrade changes no output.
 
 use std::fmt;
 
@@ -16,11 +17,11 @@ pub struct Release {
 }
 
 impl Release {
-    /// 1.0 and all before it, which did not mark their connectors.
+    /// Release 1.0 and all before it, which did not mark their connectors.
     pub const V1_0: Self = Self { major: 1, minor: 0 };
-    /// 1.1.
+    /// Release 1.1.
     pub const V1_1: Self = Self { major: 1, minor: 1 };
-    /// 1.2.
+    /// Release 1.2.
     pub const V1_2: Self = Self { major: 1, minor: 2 };
     /// The release with which new connectors are marked.
     pub const CURRENT: Self = Self::V1_2;
@@ -36,7 +37,7 @@ impl Release {
     }
 }
 
-/// `1.1`
+/// Formats the release as `MAJOR.MINOR`, such as `1.1`.
 impl fmt::Display for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.major, self.minor)

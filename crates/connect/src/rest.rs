@@ -28,7 +28,7 @@ pub use loggers::Levels;
 pub use security::access_settings;
 pub(crate) use security::{is_access_setting, is_signed};
 
-/// A configuration must fit into a record of the config topic.
+/// The size limit of a request body. A configuration must fit into one record of the config topic.
 const REQUEST_MAX: usize = 2 << 20;
 
 /// The shared state of the REST handlers.
@@ -59,7 +59,7 @@ pub(crate) fn load_access(worker: &crate::worker::WorkerConfig) -> crate::Result
 
 /// Returns the router with all routes.
 pub(crate) fn router(service: Service) -> Router {
-    // These go to the leader.
+    // Requests for these routes are forwarded to the leader.
     let writes = Router::new()
         .route("/connectors", post(connectors::create))
         .route("/connectors/{name}", delete(connectors::delete))
@@ -76,6 +76,7 @@ pub(crate) fn router(service: Service) -> Router {
             patch(connectors::alter_offsets).delete(connectors::reset_offsets),
         )
         .layer(middleware::from_fn_with_state(service.clone(), forward::to_leader));
+
     let reads = Router::new()
         .route("/", get(plugins::server))
         .route("/health", get(plugins::health))
@@ -98,6 +99,7 @@ pub(crate) fn router(service: Service) -> Router {
         .route("/admin/loggers/{logger}", get(loggers::get).put(loggers::put))
         .route(reports::findings::ROUTE, get(connectors::findings))
         .route("/metrics", get(metrics::page));
+
     let routes = reads
         .merge(writes)
         .fallback(responses::no_such_route)

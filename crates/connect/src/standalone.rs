@@ -17,24 +17,26 @@ use crate::config::Properties;
 use crate::config_providers::Providers;
 use crate::error::{Error, Result};
 use crate::files::ConnectorFile;
-use crate::herder::{Assignment, Herder, Parts, Refusal, Running, Share};
+use crate::herder::{AssignedWork, Assignment, HerderParts, Running};
+pub use crate::herder::{Herder, Refusal};
 use crate::plugin::Plugin;
-use crate::rest::{self, Levels, Service, forward_by};
+pub use crate::rest::Levels;
+use crate::rest::{self, Service, forward_by};
 use crate::store::{Configs, FileLog, Log, MemoryLog, Offsets, Statuses, Target};
 use crate::worker::{WorkerConfig, admin_options};
 
 /// A running worker.
 pub struct Worker {
-    /// The herder, which manages its connectors and tasks.
+    /// The herder, which manages the worker's connectors and tasks.
     pub herder: Herder,
-    /// The address of its REST listener.
+    /// The address of the worker's REST listener.
     pub address: SocketAddr,
     scheme: &'static str,
     running: Running,
     rest: JoinHandle<std::io::Result<()>>,
     /// The group membership task of a distributed worker.
     pub(crate) membership: Option<(watch::Sender<bool>, JoinHandle<()>)>,
-    /// See [`lock_offsets`].
+    /// The lock that shows other workers that this one uses the offsets file. See [`lock_offsets`].
     _offsets_lock: Option<File>,
 }
 
@@ -81,12 +83,14 @@ pub(crate) async fn start_on(
 ) -> Result<Worker> {
     let config = WorkerConfig::parse(properties)?;
     config.check_unused(&[])?;
+
     let file = properties.get("offset.storage.file.filename").filter(|file| !file.trim().is_empty());
     let file = PathBuf::from(file.ok_or_else(|| {
         Error::config(
             "Missing required configuration \"offset.storage.file.filename\" which has no default value.",
         )
     })?);
+
     let lock = lock_offsets(&file);
     let endpoint = match endpoint {
         Some(endpoint) => endpoint,
@@ -94,6 +98,7 @@ pub(crate) async fn start_on(
     };
     let worker_id = endpoint.worker_id.clone();
     let cluster_id = cluster_id(&config).await?;
+
     let memory = |replay| Box::new(MemoryLog::new(replay)) as Box<dyn Log>;
     let mut opened = Ok(());
     let offsets = Offsets::new(|replay| match FileLog::open(&file, replay.clone()) {
@@ -104,8 +109,9 @@ pub(crate) async fn start_on(
         }
     });
     opened?;
-    let assignment = Assignment { generation: 0, leader: None, share: Share::Everything };
-    let parts = Parts {
+
+    let assignment = Assignment { generation: 0, leader: None, work: AssignedWork::Everything };
+    let parts = HerderParts {
         providers: surroundings.providers.map_or_else(|| Providers::parse(properties), Ok)?,
         plugins: crate::external::load(surroundings.plugins, properties)
             .await
@@ -121,13 +127,15 @@ pub(crate) async fn start_on(
     Ok(Worker { _offsets_lock: lock, ..run(parts, endpoint, cluster_id, surroundings.levels) })
 }
 
-/// Returns `None` if another worker has these offsets, or if that is unknown.
+/// Locks the offsets file for this worker. Returns `None` if another worker has the lock, or if the lock file cannot
+/// be created.
 fn lock_offsets(file: &Path) -> Option<File> {
     let lock = File::create(file.with_added_extension("lock")).ok()?;
     lock.try_lock().is_ok().then_some(lock)
 }
 
-/// A node's own worker has the default port. A second start with the same offsets must still fail, because it would repeat all records.
+/// Binds the REST listener. If the default port is taken, as it is by a node's own worker, the listener moves to a
+/// free port. A second start with the same offsets must still fail, because it would repeat all records.
 async fn listen_or_move(config: &WorkerConfig, has_own_offsets: bool) -> Result<Endpoint> {
     let error = match listen(config).await {
         Err(error) if has_own_offsets && !config.originals().contains_key("listeners") => error,
@@ -142,7 +150,7 @@ async fn listen_or_move(config: &WorkerConfig, has_own_offsets: bool) -> Result<
 
 /// Starts a worker's parts.
 pub(crate) fn run(
-    parts: Parts,
+    parts: HerderParts,
     Endpoint { listener, access, .. }: Endpoint,
     cluster_id: String,
     levels: Arc<dyn Levels>,
@@ -151,6 +159,7 @@ pub(crate) fn run(
     let keys = parts.configs.watch();
     let key = move || keys.borrow().session_key.as_ref().map(|key| key.key.clone());
     let (herder, running) = Herder::start_with(parts, forward_by(access.clone(), key), access.clone());
+
     let service = Service { herder: herder.clone(), cluster_id, levels };
     let rest = tokio::spawn(http_server::serve(
         listener,
@@ -184,7 +193,7 @@ pub async fn add(herder: &Herder, file: ConnectorFile) -> std::result::Result<()
 pub(crate) struct Endpoint {
     listener: TcpListener,
     access: Access,
-    /// The address by which other workers reach it.
+    /// The address by which other workers reach this worker.
     pub(crate) worker_id: String,
 }
 
@@ -193,21 +202,18 @@ impl Endpoint {
         format!("{}://{}/", self.access.scheme(), self.worker_id)
     }
 
+    /// Creates the endpoint for a listener that is already bound, and chooses the address to advertise.
     pub(crate) async fn bound(config: &WorkerConfig, listener: TcpListener, access: Access) -> Result<Self> {
-        let (values, bound) =
-            (config.values(), listener.local_addr().map_err(|error| Error::fatal(error.to_string()))?);
+        let values = config.values();
+        let bound = listener.local_addr().map_err(|error| Error::fatal(error.to_string()))?;
         let configured = values.list("listeners").iter().find_map(|url| {
-            Some(
-                http_server::Url::parse(url)
-                    .ok()
-                    .filter(|url| url.scheme() == access.scheme())?
-                    .domain()?
-                    .to_owned(),
-            )
+            let url = http_server::Url::parse(url).ok().filter(|url| url.scheme() == access.scheme())?;
+            Some(url.domain()?.to_owned())
         });
+
         let host = match values.optional("rest.advertised.host.name").filter(|host| !host.is_empty()) {
             Some(advertised) => advertised.to_owned(),
-            None if bound.ip().is_unspecified() => way_to_cluster(config).await,
+            None if bound.ip().is_unspecified() => local_address_to_cluster(config).await,
             None => configured.unwrap_or_else(|| bound.ip().to_string()),
         };
         let port = u16::try_from(values.int("rest.advertised.port"))
@@ -236,6 +242,7 @@ pub(crate) async fn listen(config: &WorkerConfig) -> Result<Endpoint> {
     };
     let mut urls: Vec<_> = values.list("listeners").iter().map(with_port).collect();
     urls.sort_by_key(|url| !url.to_lowercase().starts_with(&advertised));
+
     let (urls, mut access) = (urls.join(","), rest::load_access(config)?);
     let failed = |error: &dyn std::fmt::Display| {
         Error::config(format!(
@@ -247,7 +254,7 @@ pub(crate) async fn listen(config: &WorkerConfig) -> Result<Endpoint> {
 }
 
 /// Returns the local address of the route to the cluster. No packet is sent.
-async fn way_to_cluster(config: &WorkerConfig) -> String {
+async fn local_address_to_cluster(config: &WorkerConfig) -> String {
     let own = async {
         let socket = tokio::net::UdpSocket::bind("0.0.0.0:0").await.ok()?;
         socket.connect(config.values().list("bootstrap.servers").first()?).await.ok()?;

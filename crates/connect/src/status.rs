@@ -48,7 +48,7 @@ pub struct Status {
     pub trace: Option<String>,
     /// The REST address of the reporting worker.
     pub worker_id: String,
-    /// The group generation in which it was reported. The status store does not compare it.
+    /// The group generation in which the status was reported. The status store does not compare generations.
     pub generation: i32,
     /// The connector's version.
     pub version: Option<String>,
@@ -70,7 +70,7 @@ impl TaskId {
     }
 }
 
-/// `orders-0`
+/// Formats the id as `CONNECTOR-TASK`, such as `orders-0`.
 impl fmt::Display for TaskId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.connector, self.task)

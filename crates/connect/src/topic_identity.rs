@@ -36,8 +36,8 @@ impl TopicIdentity {
         Self::of(cluster, topic).ok_or_else(|| Error::retriable(format!("the topic {topic} was deleted")))
     }
 
-    /// Whether offsets mean the same in both. A topic id survives a restore into another cluster, and so do the
-    /// offsets up to the backup.
+    /// Returns whether offsets mean the same in both topics. A topic id survives a restore into another cluster, and
+    /// so do the offsets up to the backup.
     pub fn is_same_log(&self, other: &Self) -> bool {
         if self.topic.is_empty() || other.topic.is_empty() {
             self.cluster == other.cluster

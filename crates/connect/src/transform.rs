@@ -40,11 +40,6 @@ mod replace_field;
 mod schema_cache;
 mod set_schema_metadata;
 mod set_timestamp;
-/// Whether a value is a change event of Debezium, and not a heartbeat or a schema change.
-fn is_envelope(value: &SchemaAndValue) -> bool {
-    matches!(&value.value, Value::Struct(own) if own.schema().name.as_deref().is_some_and(|name| name.ends_with(".Envelope")))
-}
-
 #[cfg(test)]
 mod tests;
 mod timestamp_converter;
@@ -68,16 +63,16 @@ pub(crate) trait Transform: Send {
     /// Returns the transformed record, or `None` to drop it. `offset` is the Kafka offset of a sink record.
     ///
     /// # Errors
-    /// A record that it cannot be applied to.
+    /// A record that the transform cannot be applied to.
     fn apply(&mut self, record: ConnectRecord, offset: Option<i64>) -> Result<Option<ConnectRecord>>;
 }
 
 /// The part of a record that a transform operates on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// `…$Key`
+    /// The record's key. The class name ends in `$Key`.
     Key,
-    /// `…$Value`
+    /// The record's value. The class name ends in `$Value`.
     Value,
     /// The whole record. The transform has no key or value variant.
     Record,
@@ -86,15 +81,16 @@ pub(crate) enum Part {
 /// The definition of a transform class.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TransformPlugin {
-    /// Its fully qualified Java class name.
+    /// The transform's fully qualified Java class name.
     pub(crate) class: &'static str,
-    /// Its config keys, without the prefix.
+    /// The transform's config keys, without the prefix.
     pub(crate) keys: &'static [ConfigKey],
     part: Part,
     make: fn(&Config, Part) -> Result<Box<dyn Transform>>,
 }
 
-/// `OWNER.connect.transforms.NAME`, for the key, for the value or for neither. The default owner is Apache Kafka.
+/// Defines the transform class `OWNER.connect.transforms.NAME`, for the key, the value or the whole record. The
+/// default owner is Apache Kafka.
 macro_rules! plugin {
     ($name:literal, $module:ident, $part:ident) => {
         plugin!("org.apache.kafka", $name, $module, $part)
@@ -109,7 +105,7 @@ macro_rules! plugin {
     };
 }
 
-/// A transform of kafka-connect-transform-common.
+/// Defines a transform class of kafka-connect-transform-common.
 macro_rules! common {
     ($name:literal, $keys:expr, $make:path, $part:ident) => {
         TransformPlugin {
@@ -214,12 +210,12 @@ impl TransformPlugin {
         replacing.or_else(|| TRANSFORMS.iter().chain(external).find(is_named))
     }
 
-    /// The built-in transforms, then those of plugins.
+    /// Returns the built-in transforms, followed by those of plugins.
     pub(crate) fn all() -> impl Iterator<Item = &'static Self> {
         TRANSFORMS.iter().chain(crate::external::transforms())
     }
 
-    /// A transform of a plugin. Its configuration has the class in `type`.
+    /// Defines a transform that a plugin provides. The class to start is taken from the setting `type`.
     pub(crate) fn external(class: &'static str, keys: &'static [ConfigKey]) -> Self {
         Self { class, keys, part: Part::Record, make: |config, _| crate::external::start_transform(config) }
     }
@@ -249,6 +245,12 @@ impl Part {
             Self::Value | Self::Record => &mut record.value,
         }
     }
+}
+
+/// Returns whether a value is a change event of Debezium, and not a heartbeat or a schema change.
+fn is_envelope(value: &SchemaAndValue) -> bool {
+    let Value::Struct(fields) = &value.value else { return false };
+    fields.schema().name.as_deref().is_some_and(|name| name.ends_with(".Envelope"))
 }
 
 /// Returns the value as a struct, as a transform requires of data with a schema.

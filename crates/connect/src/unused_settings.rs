@@ -1,4 +1,5 @@
-//! Settings without effect. All are reported. Those that protect data, or decide which data goes where, are refused.
+//! Settings that have no effect in Ottla. All of them are reported. Those that protect data, or decide which data goes
+//! where, are refused.
 
 use client::{ClientOptions, ConsumerOptions, ProducerOptions};
 
@@ -114,7 +115,7 @@ const CONNECTOR_GUARDS: &[(&str, &[&str])] = &[
 const WORKER_GUARDS: &[(&str, &[&str])] =
     &[("rest.servlet.initializor.classes", &[]), ("admin.listeners", &[]), ("rest.host.name", &["0.0.0.0"])];
 
-/// Whether `name` is `pattern`, in which `*` stands for any text.
+/// Returns whether `name` matches `pattern`, in which `*` stands for any text.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
     let Some((first, others)) = pattern.split_once('*') else { return pattern == name };
     let (middle, last) = others.rsplit_once('*').unwrap_or(("", others));
@@ -124,6 +125,7 @@ pub(crate) fn matches(pattern: &str, name: &str) -> bool {
         .is_some()
 }
 
+/// Returns the message that refuses a setting, if a guard covers its name and its value is not harmless.
 fn refusal(guards: &[(&str, &[&str])], name: &str, value: &str) -> Option<String> {
     let (_, harmless) = guards.iter().find(|(pattern, _)| matches(pattern, name))?;
     let value = value.trim();
@@ -157,7 +159,7 @@ pub(crate) fn is_client_key(prefixes: &[&str], name: &str, value: &str) -> bool 
     })
 }
 
-/// The refused keys of a connector, each with its message.
+/// Returns the refused keys of a connector, each with its message.
 pub(crate) fn refused(validation: &Validation) -> Vec<(String, String)> {
     let chain = validation.properties().get("transforms").map_or("", String::as_str);
     // A transform that is not in the chain has no effect in Kafka either.
@@ -166,10 +168,16 @@ pub(crate) fn refused(validation: &Validation) -> Vec<(String, String)> {
             |rest: &str, alias: &str| rest.strip_prefix(alias.trim()).is_some_and(|key| key.starts_with('.'));
         name.strip_prefix("transforms.").is_some_and(|rest| !chain.split(',').any(|alias| is_of(rest, alias)))
     };
-    let judge = |(name, _): (String, _)| {
+
+    let with_refusal = |(name, _): (String, _)| {
         refusal(CONNECTOR_GUARDS, &name, &validation.properties()[&name]).map(|message| (name, message))
     };
-    validation.unknown().into_iter().filter(|(name, _)| !is_unchained(name)).filter_map(judge).collect()
+    validation
+        .unknown()
+        .into_iter()
+        .filter(|(name, _)| !is_unchained(name))
+        .filter_map(with_refusal)
+        .collect()
 }
 
 /// Refuses or logs the unknown keys of a worker. `validation` has checked the worker's tables.
@@ -181,6 +189,7 @@ pub(crate) fn check_worker(validation: &Validation) -> Result<()> {
         "offset.storage.*",
         "status.storage.*",
     ];
+
     let properties: &Properties = validation.properties();
     for (name, _) in validation.unknown() {
         let value = &properties[&name];

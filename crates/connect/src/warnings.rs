@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use crate::config::Properties;
 use crate::error::{Error, Result};
 use crate::release::Release;
-use crate::worker::Flow;
+use crate::worker::TaskHealth;
 
-/// Further kinds of warnings are counted together.
+/// The most kinds of warnings that are listed separately. Further kinds are counted together.
 const KINDS_MAX: usize = 50;
 const MESSAGE_CHARS_MAX: usize = 1000;
 /// The subject of the warning about repeated failures.
@@ -32,17 +32,18 @@ pub struct Warning {
     pub lossy: bool,
 }
 
-/// Why a source does not read some of its input, although its polls succeed. The first that applies is shown, and `Diverged` always.
+/// Why a source does not read some of its input, although its polls succeed. `ottla status` shows the first variant
+/// that applies, and always shows `Diverged`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum InputProblem {
-    /// The settings name it, and it does not exist. That is a problem in `ottla status` at once.
+    /// The settings name an input that does not exist. That is a problem in `ottla status` at once.
     Missing,
-    /// It cannot be read. That is a problem after a minute.
+    /// An input cannot be read. That is a problem after a minute.
     Unreadable,
     /// A table's topic no longer has the table's rows. That is a problem at once.
     Diverged,
-    /// It may yet appear, as a file may. That is a warning after a minute.
+    /// An input may yet appear, as a file may. That is a warning after a minute.
     Awaited,
 }
 
@@ -51,13 +52,13 @@ pub enum InputProblem {
 #[non_exhaustive]
 pub struct Warnings {
     is_strict: bool,
-    /// See [`Self::lossy_record`].
+    /// Whether a lossy conversion makes the record a bad one. See [`Self::lossy_record`].
     skips_lossy_records: bool,
     connector: Arc<str>,
-    /// See [`Self::caused_by`].
+    /// The cause that is attached to the warnings of this clone. See [`Self::caused_by`].
     cause: Option<Arc<str>>,
     kinds: Arc<Mutex<Vec<Kind>>>,
-    pub(crate) flow: Flow,
+    pub(crate) health: TaskHealth,
 }
 
 #[derive(Debug)]
@@ -66,7 +67,7 @@ struct Kind {
     /// What became of the data, for a lossy conversion.
     outcome: Option<String>,
     cause: Option<Arc<str>>,
-    /// Whether its cause has been resolved since its last case.
+    /// Whether the warning's cause has been resolved since its last case.
     is_resolved: bool,
     warning: Warning,
 }
@@ -135,7 +136,7 @@ impl Warnings {
 
     /// Counts a bad record or file that the connector skips because of its own `setting`, without `errors.tolerance`.
     pub fn skip(&self, setting: &str, error: impl Display) {
-        self.flow.reject(error, now_ms());
+        self.health.reject(error, now_ms());
         self.count(
             setting,
             Some("it is skipped"),
@@ -145,17 +146,18 @@ impl Warnings {
 
     /// Gives the cause of a problem with a source's input, or ends that problem with `None`.
     pub fn set_input_problem(&self, problem: InputProblem, cause: Option<String>) {
-        self.flow.set_input_problem(problem, cause, now_ms());
+        self.health.set_input_problem(problem, cause, now_ms());
     }
 
-    /// Tells that the cause which was just given concerns only these topics, so that the readers of the others are not listed as stale.
+    /// Limits the problem that [`Self::set_input_problem`] has just set to these topics, so that the readers of other
+    /// topics are not listed as stale.
     pub fn limit_input_problem(&self, problem: InputProblem, topics: Vec<String>) {
-        self.flow.limit_input_problem(problem, topics);
+        self.health.limit_input_problem(problem, topics);
     }
 
     /// Returns the cause of a current problem with the input. For tests of connectors.
     pub fn input_problem(&self, problem: InputProblem) -> Option<String> {
-        self.flow.input_problem(problem)
+        self.health.input_problem(problem)
     }
 
     /// Counts another restart of a task, which looks healthy between its failures.
@@ -163,9 +165,10 @@ impl Warnings {
         self.warn(RESTARTS, "the task has failed repeatedly; the worker's log has the causes");
     }
 
-    /// Counts a bad record that `errors.tolerance=all` skips. Its error could quote the record, so the message leaves it out.
+    /// Counts a bad record that `errors.tolerance=all` skips. The error could quote the record, so the warning's
+    /// message leaves the error out.
     pub(crate) fn skipped(&self, dead_letter_topic: Option<&str>, error: &Error) {
-        self.flow.reject(error, now_ms());
+        self.health.reject(error, now_ms());
         let count = |message: &dyn Display| self.count("bad records", Some("they are skipped"), message);
         match dead_letter_topic {
             Some(topic) => count(&format_args!("bad records are skipped, and written to the topic {topic}")),
@@ -190,6 +193,7 @@ impl Warnings {
         current.map(|kind| kind.warning.clone()).collect()
     }
 
+    /// Counts one case. The message is formatted and logged only for the first case of a kind.
     fn count(&self, subject: &str, outcome: Option<&str>, message: &dyn Display) {
         let lossy = outcome.is_some();
         let mut kinds = self.kinds.lock();
@@ -200,10 +204,12 @@ impl Warnings {
         if let Some((_, kind)) = known {
             kind.warning.count += 1;
             kind.is_resolved = false;
-            // Cases with several causes are not resolved by one.
+            // A kind whose cases have different causes loses its cause, so that resolving one cause does not hide the
+            // others.
             kind.cause.take_if(|cause| Some(&*cause) != self.cause.as_ref());
             return;
         }
+
         let mut message: String = message.to_string().chars().take(MESSAGE_CHARS_MAX).collect();
         if kinds.len() >= KINDS_MAX {
             message.insert_str(0, "others, such as ");

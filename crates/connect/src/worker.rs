@@ -1,5 +1,5 @@
-//! Runs connectors and tasks, each on its own thread. It wraps their calls with converters, transforms,
-//! retries, offset commits and the dead letter queue.
+//! Runs connectors and tasks, each on its own thread, and wraps their calls with converters, transforms, retries,
+//! offset commits and the dead letter queue.
 //!
 //! ```text
 //! source task ─ poll ─► transforms ─► converters ─► producer ─ acknowledged ─► offsets
@@ -12,7 +12,6 @@ mod config;
 mod connector;
 mod converter_choice;
 mod error_tolerance_and_dlq;
-mod flow;
 mod format_detection;
 mod isolation_and_deadline;
 mod metrics;
@@ -25,18 +24,18 @@ mod source_task;
 mod submitted_records;
 mod table_topics;
 mod task;
+mod task_health;
 mod topic_configs;
 mod topic_creation;
 
 pub(crate) use client_configs::reads_committed;
 pub(crate) use config::WorkerConfig;
-#[doc(hidden)]
 pub use converter_choice::LEGACY_PREFIX;
-pub(crate) use flow::{Flow, is_about_data};
 pub(crate) use metrics::TaskMetrics;
 pub(crate) use offset_store::{OffsetStore, SourceOffset};
 pub(crate) use sink_task::copies::entry_after_reset;
 pub(crate) use table_topics::{end_capture, has_table_topics};
+pub(crate) use task_health::{TaskHealth, is_about_data};
 
 pub(crate) use client_configs::{
     admin as admin_options, consumer as consumer_options, group_of, ignored_logins,
@@ -45,5 +44,5 @@ pub(crate) use client_configs::{
 pub(crate) use connector::{ConnectorEvent, RunningConnector, start_connector};
 pub(crate) use converter_choice::converter;
 pub(crate) use format_detection::FormatDetection;
-pub(crate) use task::{Fence, Listener, RunningTask, TaskSetup, Wanted, deadline, start_task};
+pub(crate) use task::{Fence, Listener, RunningTask, TargetState, TaskSetup, deadline, start_task};
 pub(crate) use topic_creation::make as make_topic;

@@ -129,7 +129,7 @@ impl Config {
     }
 }
 
-/// Omits the originals, which may contain passwords.
+/// Prints only the parsed values, because the original properties may contain passwords.
 impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(&self.values).finish()

@@ -10,9 +10,9 @@ pub struct ConfigInfo {
     pub name: String,
     /// The key's definition.
     pub key: ConfigKey,
-    /// The group that a UI shows it in.
+    /// The group in which a UI shows the key.
     pub group: Option<String>,
-    /// Its position in the group.
+    /// The key's position in its group.
     pub order: i32,
     /// The display name, if it overrides that of the definition.
     pub display_name: Option<String>,
@@ -61,7 +61,12 @@ impl Validation {
     /// Validates one key under a different name and group.
     pub fn check_as(&mut self, name: String, key: &ConfigKey, group: Option<String>, order: i32) {
         let given = self.properties.get(&name).cloned();
-        let read = read(&name, key, given.as_deref());
+        let parsed = read(&name, key, given.as_deref());
+        let errors = match &parsed {
+            Ok(_) => Vec::new(),
+            Err(error) => errors(&name, key, given.as_deref(), error),
+        };
+
         let info = ConfigInfo {
             key: *key,
             group,
@@ -69,17 +74,14 @@ impl Validation {
             display_name: None,
             default: key.default.text().map(str::to_owned),
             recommended: key.recommended.iter().map(|&value| value.to_owned()).collect(),
-            errors: read
-                .as_ref()
-                .err()
-                .into_iter()
-                .flat_map(|error| errors(&name, key, given.as_deref(), error))
-                .collect(),
-            value: read.ok().or_else(|| ConfigValue::of_type(key.kind, given.as_deref()?).ok()),
+            errors,
+            value: parsed.ok().or_else(|| ConfigValue::of_type(key.kind, given.as_deref()?).ok()),
             given,
             visible: true,
             name,
         };
+
+        // A key that is checked again keeps its position in the list.
         match self.configs.iter_mut().find(|known| known.name == info.name) {
             Some(known) => *known = info,
             None => self.configs.push(info),
@@ -138,6 +140,7 @@ impl Validation {
                 .any(|pattern| unused_settings::matches(pattern, name))
                 || unused_settings::is_client_key(&CLIENTS, name, &self.properties[name])
         };
+
         const WORKER: [&str; 6] = [
             "transforms.*",
             "predicates.*",
@@ -146,10 +149,11 @@ impl Validation {
             "header.converter.*",
             "*.override.*",
         ];
-        let is_judged = |name: &str| {
+        let is_checked = |name: &str| {
             !self.has_undeclared_keys || WORKER.iter().any(|pattern| unused_settings::matches(pattern, name))
         };
-        let unknown = self.properties.keys().filter(|name| is_judged(name) && !known(name));
+
+        let unknown = self.properties.keys().filter(|name| is_checked(name) && !known(name));
         let names = || self.configs.iter().map(|info| info.name.as_str());
         let nearest = |name: &str| base::text::nearest(name, names()).map(str::to_owned);
         unknown.map(|name| (name.clone(), nearest(name))).collect()
@@ -162,6 +166,7 @@ impl Validation {
             let hint = nearest.map(|nearest| format!("; did you mean {nearest}?")).unwrap_or_default();
             format!("{name} is unknown and has no effect{hint}")
         });
+
         let changed = self.configs.iter().filter(|info| info.given.is_some() && info.given != info.default);
         let inert = changed.filter_map(|info| {
             Some(format!(
@@ -170,6 +175,7 @@ impl Validation {
                 info.key.doc.strip_prefix("Accepted for existing configurations")?
             ))
         });
+
         unknown.chain(inert).collect()
     }
 
@@ -182,9 +188,9 @@ impl Validation {
 /// Returns the errors of an invalid value. Like Kafka, it treats an unparsable value as null and also runs
 /// the range validator on that.
 fn errors(name: &str, key: &ConfigKey, given: Option<&str>, error: &str) -> Vec<String> {
-    let limited = matches!(key.validator, Validator::AtLeast(_) | Validator::Between(..));
-    let unread = given.is_some() && error.contains(": Not a number");
-    let more = (limited && unread)
+    let has_range = matches!(key.validator, Validator::AtLeast(_) | Validator::Between(..));
+    let is_not_a_number = given.is_some() && error.contains(": Not a number");
+    let more = (has_range && is_not_a_number)
         .then(|| format!("Invalid value null for configuration {name}: Value must be non-null"));
     std::iter::once(error.to_owned()).chain(more).collect()
 }

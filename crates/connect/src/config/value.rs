@@ -90,7 +90,8 @@ impl ConfigValue {
     }
 }
 
-/// Kafka trims all strings. Separators and literal text keep their whitespace here, as do passwords.
+/// Returns whether a key's value keeps its surrounding whitespace. Kafka trims all strings, but separators and literal
+/// text keep their whitespace here, as do passwords.
 fn keeps_whitespace(name: &str) -> bool {
     ["separator", "delim", "replacement"].iter().any(|part| name.contains(part))
         || ["name", "batch.prefix", "batch.suffix", "regex.patterns", "static.value", "value.literal"]
@@ -101,7 +102,7 @@ impl Validator {
     fn check(&self, value: &ConfigValue) -> Result<(), String> {
         let one_of = |words: &[&str], any_case: bool| {
             let known = |word: &String| {
-                words.iter().any(|one| one == word || any_case && one.eq_ignore_ascii_case(word))
+                words.iter().any(|allowed| allowed == word || any_case && allowed.eq_ignore_ascii_case(word))
             };
             let all = match value {
                 ConfigValue::List(list) => list.iter().all(known),
@@ -111,6 +112,7 @@ impl Validator {
             let any = if any_case { " (case insensitive)" } else { "" };
             if all { Ok(()) } else { Err(format!("String must be one of{any}: {}", words.join(", "))) }
         };
+
         match (self, value) {
             (Self::AtLeast(low) | Self::Between(low, _), ConfigValue::Integer(value)) if value < low => {
                 Err(format!("Value must be at least {low}"))

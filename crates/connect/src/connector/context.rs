@@ -79,7 +79,7 @@ pub struct ConnectorContext {
     /// The source offsets that the connector's tasks have committed.
     pub offsets: StoredOffsets,
     requests: Arc<Mutex<ConnectorRequests>>,
-    news: Arc<tokio::sync::Notify>,
+    request_added: Arc<tokio::sync::Notify>,
 }
 
 impl ConnectorContext {
@@ -91,13 +91,13 @@ impl ConnectorContext {
     /// Asks the worker to call `task_configs` again, because the external system has changed.
     pub fn request_task_reconfiguration(&self) {
         self.requests.lock().reconfigure = true;
-        self.news.notify_one();
+        self.request_added.notify_one();
     }
 
     /// Fails the connector with this error.
     pub fn raise_error(&self, error: Error) {
         self.requests.lock().error = Some(error);
-        self.news.notify_one();
+        self.request_added.notify_one();
     }
 
     /// Waits until the connector makes a request. For tests of connectors.
@@ -107,7 +107,7 @@ impl ConnectorContext {
 
     /// Waits for pending requests, and takes them.
     pub(crate) async fn requests(&self) -> ConnectorRequests {
-        self.news.notified().await;
+        self.request_added.notified().await;
         std::mem::take(&mut *self.requests.lock())
     }
 }
@@ -227,13 +227,14 @@ impl SourceTaskContext {
         self.reports.lock().offsets.push((partition, offset));
     }
 
-    /// Has the worker create a table's topic before it sends the records of the current poll. If the table has a key, the topic is
-    /// compacted, and SQL lists the table. Call it again when the columns change.
+    /// Asks the worker to create a table's topic before it sends the records of the current poll. If the table has a
+    /// key, the topic is compacted, and SQL lists the table. Call this again when the columns change.
     pub fn declare_table(&self, table: CapturedTable) {
         self.reports.lock().tables.push(table);
     }
 
-    /// Says that the current poll is part of a snapshot, without which the declared tables lack rows. SQL tells their readers.
+    /// Reports that the current poll is part of a snapshot, so that the declared tables still lack rows. SQL passes
+    /// that on to the readers of these tables.
     pub fn report_loading(&self) {
         self.reports.lock().is_loading = true;
     }
@@ -256,13 +257,15 @@ impl SourceTaskContext {
         self.topic_states.lock()
     }
 
-    /// Has the worker take a step between this poll and the next. A poll can have one.
+    /// Asks the worker to take a step of a table's repair between this poll and the next. Each poll may ask for at
+    /// most one step.
     pub fn repair(&self, step: RepairStep) {
         let earlier = self.reports.lock().repair.replace(step);
         assert!(earlier.is_none(), "a poll has one step of a repair");
     }
 
-    /// Takes the outcome of the sweep that the last poll has asked for. Its deletes are acknowledged.
+    /// Takes the outcome of the sweep that the last poll has asked for. By then, Kafka has acknowledged the sweep's
+    /// deletes.
     pub fn take_sweep_outcome(&self) -> Option<SweepOutcome> {
         self.sweep_outcome.lock().take()
     }
@@ -281,8 +284,9 @@ impl SourceTaskContext {
         self.offsets.with_field(field)
     }
 
-    /// Reports, during a poll, how long ago the source last heard from its system, and what it makes of that. After a minute
-    /// that is a problem in `ottla status`. A poll that succeeds without this call counts as contact.
+    /// Reports, during a poll, how long ago the source last heard from its external system, and the likely cause of
+    /// the silence. After a minute, the silence is a problem in `ottla status`. A poll that succeeds without this call
+    /// counts as contact.
     pub fn report_silence(&self, duration: Duration, cause: impl Into<String>) {
         self.reports.lock().silence = Some((duration, cause.into()));
     }
@@ -356,7 +360,8 @@ pub(crate) struct ConsumerState {
     pub(crate) lease: Lease,
     /// Whether the sink can commit offsets to the group itself.
     pub(crate) is_shared: bool,
-    /// If it can: where each assigned partition would restart, as of the last call of `close`.
+    /// Where each assigned partition would restart, as of the last call of `close`. It is filled only if `is_shared`
+    /// is set.
     pub(crate) committed: super::SinkOffsets,
 }
 
@@ -379,7 +384,7 @@ impl SinkTaskContext {
     /// Checks that no other worker runs the task. A sink calls it just before a write that replaces a value becomes final.
     ///
     /// # Errors
-    /// A retriable one, if the worker has been out of contact with its group for a session timeout.
+    /// A retriable error, if the worker has been out of contact with its group for a session timeout.
     #[doc(hidden)]
     pub fn check_lease(&self) -> Result<()> {
         self.consumer().lease.check()

@@ -8,15 +8,15 @@ use crate::data::SchemaRef;
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct CapturedTable {
-    /// Its topic.
+    /// The topic of the table's change events.
     pub topic: Arc<str>,
-    /// Its schema in SQL.
+    /// The schema, in the SQL sense of a namespace, that contains the table.
     pub schema: String,
-    /// Its name in that schema.
+    /// The table's name within its SQL schema.
     pub name: String,
-    /// The schema of its primary key, if that is the key of its records.
+    /// The schema of the table's primary key, if the primary key is the key of the records.
     pub key: Option<SchemaRef>,
-    /// The schema of its rows.
+    /// The schema of the table's rows.
     pub row: SchemaRef,
 }
 
@@ -31,11 +31,12 @@ impl CapturedTable {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum RepairStep {
-    /// Find out whether the topic has ever had a record. [`had_records`](super::SourceTaskContext::had_records) then tells.
+    /// Find out whether the topic has ever had a record. [`had_records`](super::SourceTaskContext::had_records) then
+    /// returns the answer.
     Probe(Arc<str>),
     /// Note the topic's end offsets. Until the sweep, the task sends the topic nothing but one record for each row of the table.
     Mark(Arc<str>),
-    /// Delete each key whose last record lies before those offsets.
+    /// Delete each key whose last record lies before the end offsets that `Mark` noted.
     Sweep(Sweep),
 }
 
@@ -45,7 +46,8 @@ pub enum RepairStep {
 pub struct Sweep {
     /// The table's topic.
     pub topic: Arc<str>,
-    /// The rows that it has sent. Another number of new records cancels the sweep.
+    /// The number of rows that the task has sent. The sweep is canceled if the topic has a different number of new
+    /// records.
     pub rows: u64,
     /// Whether a tombstone follows each delete event.
     pub has_tombstones: bool,
@@ -62,11 +64,11 @@ impl Sweep {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SweepOutcome {
-    /// It has deleted this many keys.
+    /// The sweep has deleted this many keys.
     Done(u64),
-    /// It has deleted this many keys, but cannot know those whose records retention has deleted.
+    /// The sweep has deleted this many keys, but cannot know the keys whose records retention has deleted.
     Partial(u64),
-    /// It could have deleted a live row, for this reason.
+    /// The sweep was canceled for this reason, because it could have deleted a live row.
     Canceled(String),
 }
 
@@ -74,11 +76,11 @@ pub enum SweepOutcome {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TopicState {
-    /// It has yet to look.
+    /// The worker has not looked the topic up yet.
     #[default]
     Unknown,
-    /// It does not exist.
+    /// The topic does not exist.
     Missing,
-    /// It has this id.
+    /// The topic exists, and has this id.
     Present(String),
 }

@@ -77,10 +77,10 @@ pub(super) fn make(config: &Config) -> Result<Box<dyn Converter>> {
     Ok(Box::new(JsonConverter::new(config)?))
 }
 
-/// How a payload differs from the values that it stands for.
+/// The settings that change how values are written in a JSON payload.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Encoding {
-    /// `logical.format=text`.
+    /// Whether decimals, dates and times are readable numbers and strings (`logical.format=text`).
     pub(crate) text: bool,
     /// A null is replaced by its schema's default.
     pub(crate) defaults: bool,
@@ -116,12 +116,16 @@ pub(crate) fn write_data(json: &mut Vec<u8>, data: &SchemaAndValue) -> Result<()
 }
 
 pub(crate) struct JsonConverter {
+    /// Whether keys and values are in an envelope with their schema (`schemas.enable`).
     schemas: bool,
     /// The schema of every message, if configured (KIP-1054).
     fixed: Option<SchemaRef>,
+    /// Whether decimals are JSON numbers (`decimal.format=NUMERIC`).
     numeric: bool,
-    /// `logical.format=text`. The key is not in the table, which REST lists as Apache Kafka does.
+    /// Whether `logical.format=text` applies. That key is not in [`KEYS`], because the REST API must list the same
+    /// keys as Apache Kafka.
     text: bool,
+    /// Whether a null is replaced by its schema's default.
     defaults: bool,
     /// The expected size of the next document.
     capacity: AtomicUsize,
@@ -136,6 +140,7 @@ impl Converter for JsonConverter {
         if data.schema.is_none() && data.value.is_null() {
             return Ok(None);
         }
+
         let mut json = Vec::with_capacity(self.capacity.load(Relaxed));
         let writer = write::Writer { numeric: self.numeric, text: self.text, defaults: self.defaults };
         let schema = data.schema.as_ref();
@@ -146,6 +151,7 @@ impl Converter for JsonConverter {
             writer.value(&mut json, schema.map(|schema| &**schema), &data.value)?;
             return Ok(Some(self.finish(json)));
         }
+
         json.extend_from_slice(br#"{"schema":"#);
         match schema {
             Some(schema) => json.extend_from_slice(&self.schema_text(schema, writer)?),
@@ -160,25 +166,28 @@ impl Converter for JsonConverter {
     fn read(&self, _topic: &str, bytes: Option<&Bytes>) -> Result<SchemaAndValue> {
         let Some(bytes) = bytes else { return Ok(SchemaAndValue::NULL) };
         let json = read::parse(bytes)?;
+
         if let Some(schema) = &self.fixed {
             return self.typed(schema.clone(), json);
         }
         if !self.schemas {
             return Ok(SchemaAndValue::schemaless(json));
         }
-        let envelope = || {
+
+        let not_an_envelope = || {
             Error::data(
                 "JsonConverter with schemas.enable requires \"schema\" and \"payload\" fields and may not contain additional \
                  fields. If you are trying to deserialize plain JSON data, set schemas.enable=false in your converter \
                  configuration.",
             )
         };
-        let Value::Map(mut map) = json else { return Err(envelope()) };
+        let Value::Map(mut map) = json else { return Err(not_an_envelope()) };
         let (Some(schema), Some(payload), 0) =
             (map.swap_remove("schema"), map.swap_remove("payload"), map.len())
         else {
-            return Err(envelope());
+            return Err(not_an_envelope());
         };
+
         match schema {
             Value::Null => Ok(SchemaAndValue::schemaless(payload)),
             schema => self.typed(self.schema_of(&schema)?, payload),
@@ -192,16 +201,14 @@ impl JsonConverter {
         let fixed = match content {
             Some(text) => {
                 let parsed = read::parse(text.as_bytes()).and_then(|json| schema::read(&json));
-                Some(
-                    parsed
-                        .map_err(|error| {
-                            Error::config(format!("schema.content is not a valid schema: {error}"))
-                        })?
-                        .into(),
-                )
+                let schema = parsed.map_err(|error| {
+                    Error::config(format!("schema.content is not a valid schema: {error}"))
+                })?;
+                Some(schema.into())
             }
             None => None,
         };
+
         Ok(Self {
             schemas: config.boolean("schemas.enable"),
             fixed,
@@ -228,15 +235,18 @@ impl JsonConverter {
         Self::new(&Config::parse(&[KEYS], &settings)?)
     }
 
-    /// Returns `None` if the schema is in an envelope or in the settings.
+    /// Returns the encoding of payloads that carry no schema, or `None` if the schema is in an envelope or in the
+    /// settings.
     pub(crate) fn schemaless_encoding(&self) -> Option<Encoding> {
         (!self.schemas && self.fixed.is_none())
             .then_some(Encoding { text: self.text, defaults: self.defaults })
     }
 
-    /// Reads any JSON. It is an envelope if it has only a valid `schema` and a `payload`.
+    /// Reads JSON with or without an envelope. A document is an envelope if it has only a valid `schema` and a
+    /// `payload`.
     pub(crate) fn read_any(&self, bytes: &[u8], unwraps_envelopes: bool) -> Result<SchemaAndValue> {
         let mut json = read::parse(bytes)?;
+
         if unwraps_envelopes
             && let Value::Map(map) = &mut json
             && map.len() == 2
@@ -249,9 +259,11 @@ impl JsonConverter {
                 return self.typed(schema, std::mem::take(payload));
             }
         }
+
         Ok(SchemaAndValue::schemaless(json))
     }
 
+    /// Returns a finished document, and remembers its size as the capacity for the next one.
     fn finish(&self, json: Vec<u8>) -> Bytes {
         self.capacity.store((json.len() + 64).min(16 << 10), Relaxed);
         json.into()

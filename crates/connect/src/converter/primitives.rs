@@ -108,7 +108,7 @@ pub(super) fn bytes(_config: &Config) -> Result<Box<dyn Converter>> {
     }))
 }
 
-/// Any value is written as text; see [`Value`]'s `Display`.
+/// Creates `StringConverter`, which writes any value as text; see [`Value`]'s `Display`.
 pub(super) fn string(_config: &Config) -> Result<Box<dyn Converter>> {
     static SCHEMA: LazyLock<SchemaRef> = LazyLock::new(|| Schema::string().optional().into());
     Ok(Box::new(Plain {

@@ -64,11 +64,12 @@ impl SchemaReference {
         Some(Self { hash: SchemaHash::parse(entry.hash)?, is_text: entry.is_text, checksum: entry.checksum })
     }
 
+    /// Returns whether the reference was written for exactly these bytes.
     pub(crate) fn describes(&self, bytes: &[u8]) -> bool {
         crc_fast::crc32_iscsi(bytes) == self.checksum
     }
 
-    /// Returns the value that the source had.
+    /// Reads the bytes with their schema, which restores the typed value that the source connector had.
     pub(crate) fn read(&self, schema: SchemaRef, bytes: &[u8]) -> Result<SchemaAndValue> {
         let value = json::read_payload(bytes, &schema, Encoding { text: self.is_text, defaults: false })?;
         Ok(SchemaAndValue::new(schema, value))

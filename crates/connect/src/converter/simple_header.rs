@@ -24,6 +24,7 @@ impl Converter for SimpleHeaderConverter {
         {
             return Ok(Some(bytes.clone()));
         }
+
         let mut text = String::new();
         write(&mut text, &data.value, false);
         Ok((!data.value.is_null()).then(|| text.into()))
@@ -90,21 +91,24 @@ fn number(text: &str) -> Option<Value> {
     if !text.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first)) {
         return None;
     }
+
     if let Ok(value) = text.parse::<i64>() {
-        let narrow = i8::try_from(value).map(Value::Int8);
-        let narrow = narrow.or_else(|_| i16::try_from(value).map(Value::Int16));
-        return Some(
-            narrow.or_else(|_| i32::try_from(value).map(Value::Int32)).unwrap_or(Value::Int64(value)),
-        );
+        let narrowest = i8::try_from(value)
+            .map(Value::Int8)
+            .or_else(|_| i16::try_from(value).map(Value::Int16))
+            .or_else(|_| i32::try_from(value).map(Value::Int32))
+            .unwrap_or(Value::Int64(value));
+        return Some(narrowest);
     }
+
     let decimal: Decimal = text.parse().ok()?;
     let (narrow, wide) = (decimal.to_f64() as f32, decimal.to_f64());
-    let same = |text: String| {
+    let keeps_digits = |text: String| {
         text.parse::<Decimal>().is_ok_and(|other| other.to_plain_string() == decimal.to_plain_string())
     };
-    Some(if same(format!("{narrow:?}")) {
+    Some(if keeps_digits(format!("{narrow:?}")) {
         Value::Float32(narrow)
-    } else if same(format!("{wide:?}")) {
+    } else if keeps_digits(format!("{wide:?}")) {
         Value::Float64(wide)
     } else {
         Value::Decimal(decimal)

@@ -17,7 +17,8 @@ pub struct Decimal {
     pub scale: i32,
 }
 
-/// More digits than any database supports. Without a limit, `1e999999999` would exhaust memory.
+/// The limit on a decimal's digits, which is more than any database supports. Without a limit, `1e999999999` would
+/// exhaust memory.
 const DIGITS_MAX: u32 = 100_000;
 
 impl Decimal {
@@ -62,6 +63,8 @@ impl Decimal {
         if self.unscaled.sign() == Sign::NoSign {
             return Self::default();
         }
+
+        // A decimal that fits 64 bits needs no arbitrary-precision arithmetic.
         if self.scale >= 0
             && let Ok(mut unscaled) = i64::try_from(&self.unscaled)
         {
@@ -72,6 +75,7 @@ impl Decimal {
             }
             return Self::new(unscaled, scale);
         }
+
         let shortest = Self::from_big(self.to_big().normalized());
         shortest.and_then(|shortest| shortest.rescaled(shortest.scale.max(0))).unwrap_or_else(|| self.clone())
     }
@@ -135,6 +139,7 @@ fn parse_short(text: &str) -> Option<Decimal> {
     if whole.is_empty() || digits.len() > 18 {
         return None;
     }
+
     let append =
         |number: i64, digit: u8| digit.is_ascii_digit().then(|| number * 10 + i64::from(digit - b'0'));
     Some(Decimal::new(

@@ -1,4 +1,4 @@
-//! Record headers. They are ordered, and keys may repeat.
+//! Record headers, which are ordered and whose keys may repeat.
 
 use super::{SchemaAndValue, Value};
 

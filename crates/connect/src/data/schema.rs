@@ -52,17 +52,17 @@ pub enum Logical {
 /// A schema.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Schema {
-    /// Its type.
+    /// The type of the value.
     pub kind: Kind,
     /// Whether the value may be null.
     pub optional: bool,
-    /// Its name, such as `shop.item`.
+    /// The schema's name, such as `shop.item`.
     pub name: Option<String>,
     /// The version of the named schema.
     pub version: Option<i32>,
-    /// Its documentation.
+    /// The schema's documentation.
     pub doc: Option<String>,
-    /// Annotations.
+    /// Free-form annotations, such as the scale of a decimal.
     pub parameters: BTreeMap<String, String>,
     /// The default value, which replaces a null.
     pub default: Option<Value>,
@@ -194,7 +194,7 @@ impl Schema {
         }
     }
 
-    /// Returns the fields of a struct. They are empty for any other type.
+    /// Returns the fields of a struct. Any other type has no fields.
     pub fn fields(&self) -> &Fields {
         static NONE: LazyLock<Fields> = LazyLock::new(Fields::default);
         match &self.kind {

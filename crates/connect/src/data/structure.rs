@@ -25,7 +25,7 @@ impl Struct {
         Self { schema, values }
     }
 
-    /// Creates a struct from values in field order. They are not validated against the field schemas.
+    /// Creates a struct from values in field order. The values are not validated against the field schemas.
     ///
     /// # Errors
     /// When there are more or fewer values than fields.

@@ -48,7 +48,7 @@ impl Value {
         Self::Map(Box::new(entries.collect()))
     }
 
-    /// Returns its approximate memory use, including nested values.
+    /// Returns the value's approximate memory use, including nested values.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
         let inside = match self {
@@ -59,7 +59,7 @@ impl Value {
         size_of::<Self>() + inside
     }
 
-    /// The recursive part of [`Self::memory_bytes`]. It is apart so that a scalar costs no call.
+    /// The recursive part of [`Self::memory_bytes`]. It is a separate function so that a scalar costs no call.
     #[inline(never)]
     fn content_bytes(&self) -> usize {
         match self {
@@ -163,6 +163,7 @@ impl Value {
             }
             _ => false,
         };
+
         let what = schema.name.as_deref().map(|name| format!(" ({name})")).unwrap_or_default();
         let wrong = || {
             Error::data(format!("a {} is not valid for a schema of type {}{what}", self.kind(), schema.kind))
@@ -212,7 +213,7 @@ impl Hash for Value {
             Self::String(value) => value.hash(state),
             Self::Bytes(value) => value.hash(state),
             Self::Array(values) => values.hash(state),
-            // Equal maps may differ in order.
+            // Only the length of a map is hashed, because equal maps may differ in order.
             Self::Map(map) => map.len().hash(state),
             Self::Struct(value) => value.values().hash(state),
             Self::Decimal(value) => value.hash(state),
@@ -257,7 +258,7 @@ impl fmt::Display for Value {
             Self::Int16(value) => value.fmt(f),
             Self::Int32(value) => value.fmt(f),
             Self::Int64(value) => value.fmt(f),
-            // Java writes 1.0, and so does Debug.
+            // `Debug` writes a whole float as `1.0`, as Java does.
             Self::Float32(value) => write!(f, "{value:?}"),
             Self::Float64(value) => write!(f, "{value:?}"),
             Self::Boolean(value) => value.fmt(f),
@@ -279,9 +280,11 @@ impl fmt::Display for Value {
             }
             Self::Struct(value) => value.fmt(f),
             Self::Decimal(value) => value.fmt(f),
-            Self::Date(days) => moment(f, i64::from(*days) * DAY_MS, |f, date| write!(f, "{date}")),
+            Self::Date(days) => write_instant(f, i64::from(*days) * DAY_MS, |f, date| write!(f, "{date}")),
             Self::Time(ms) => write!(f, "{}", calendar::clock(i64::from(*ms), 3)),
-            Self::Timestamp(ms) => moment(f, *ms, |f, date| write!(f, "{date}T{}Z", calendar::clock(*ms, 3))),
+            Self::Timestamp(ms) => {
+                write_instant(f, *ms, |f, date| write!(f, "{date}T{}Z", calendar::clock(*ms, 3)))
+            }
         }
     }
 }
@@ -289,7 +292,7 @@ impl fmt::Display for Value {
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
 /// Writes a timestamp with `write`, or as its number if it is out of the calendar's range.
-fn moment(
+fn write_instant(
     f: &mut fmt::Formatter<'_>,
     ms: i64,
     write: impl FnOnce(&mut fmt::Formatter<'_>, calendar::Date) -> fmt::Result,

@@ -27,17 +27,19 @@ pub(super) fn work_of(configs: &Snapshot) -> Work {
 pub(super) fn decide(all: &Work, members: &BTreeMap<String, Work>) -> Decided {
     let connectors = share(&all.connectors, members, |work| &work.connectors);
     let tasks = share(&all.tasks, members, |work| &work.tasks);
-    let each = members.keys().map(|member| {
+    let decisions = members.keys().map(|member| {
         let (mut new, mut revoked) = (Work::default(), Work::default());
         (new.connectors, revoked.connectors) = connectors[member].clone();
         (new.tasks, revoked.tasks) = tasks[member].clone();
         (member.clone(), (new, revoked))
     });
-    each.collect()
+    decisions.collect()
 }
 
+/// The newly assigned and the revoked items of each member.
 type Shares<T> = BTreeMap<String, (BTreeSet<T>, BTreeSet<T>)>;
 
+/// Balances one kind of work, which is connectors or tasks. `of` selects that kind from a member's work.
 fn share<T: Ord + Clone>(
     all: &BTreeSet<T>,
     members: &BTreeMap<String, Work>,
@@ -48,13 +50,14 @@ fn share<T: Ord + Clone>(
     let mut kept: BTreeMap<&String, Vec<T>> = BTreeMap::new();
     for (member, work) in members {
         // Revoke work that no longer exists or that an earlier member also runs.
-        let (keep, end) = of(work).iter().cloned().partition::<Vec<_>, _>(|one| free.remove(one));
-        shares.insert(member.clone(), (BTreeSet::new(), end.into_iter().collect()));
+        let (keep, revoked) = of(work).iter().cloned().partition::<Vec<_>, _>(|item| free.remove(item));
+        shares.insert(member.clone(), (BTreeSet::new(), revoked.into_iter().collect()));
         kept.insert(member, keep);
     }
     if members.is_empty() {
         return shares;
     }
+
     // Loads differ by at most one. `larger` members get one extra, preferably those that already have it.
     let (least, mut larger) = (all.len() / members.len(), all.len() % members.len());
     for (member, keep) in &mut kept {
@@ -67,10 +70,12 @@ fn share<T: Ord + Clone>(
         let excess = keep.split_off(keep.len().min(most));
         shares.get_mut(*member).expect("the member has an entry").1.extend(excess);
     }
-    for one in free {
+
+    // Only work that nobody runs is assigned now. Revoked work must stop first.
+    for item in free {
         let (member, keep) = kept.iter_mut().min_by_key(|(_, keep)| keep.len()).expect("there are members");
-        shares.get_mut(*member).expect("the member has an entry").0.insert(one.clone());
-        keep.push(one);
+        shares.get_mut(*member).expect("the member has an entry").0.insert(item.clone());
+        keep.push(item);
     }
     shares
 }

@@ -18,10 +18,10 @@ pub(super) struct Peers {
 }
 
 /// The delay between the two refused connections that mark a worker as dead.
-const AGAIN: Duration = Duration::from_millis(100);
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(100);
 
 /// The delay between probes of a worker that closes its connections.
-const PAUSE: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Peers {
     /// Monitors these member ids and REST addresses, and calls `remove` with the id of each dead member.
@@ -37,7 +37,7 @@ impl Peers {
             let remove = remove.clone();
             watching.spawn(async move {
                 let address = crate::rest::address_of(&url);
-                gone(address).await;
+                wait_until_refused(address).await;
                 tracing::warn!(
                     worker = address,
                     "a worker is dead; its connectors and tasks will be reassigned"
@@ -50,7 +50,7 @@ impl Peers {
 }
 
 /// Waits until connections to the address are refused.
-async fn gone(address: &str) {
+async fn wait_until_refused(address: &str) {
     let refused = async || {
         let connected = TcpStream::connect(address).await;
         connected.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
@@ -61,12 +61,12 @@ async fn gone(address: &str) {
             let _ = stream.read(&mut [0; 1]).await;
         }
         if refused().await {
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(CONFIRMATION_DELAY).await;
             if refused().await {
                 return;
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(PROBE_INTERVAL).await;
     }
 }
 

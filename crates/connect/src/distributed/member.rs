@@ -5,8 +5,9 @@
 //!   ▲                                                    │ revoked               │
 //!   └────────────────────────────────────────────────────┴─ rebalance, new work ◄┘
 //! ```
-//! Invariant: a worker that may have been evicted from the group runs nothing. After a session timeout
-//! without a successful heartbeat, it stops its connectors and tasks itself. Its sinks do not wait for that: see [`crate::lease`].
+//! Invariant: a worker that may have been evicted from the group runs nothing. After a session timeout without a
+//! successful heartbeat, it stops its connectors and tasks itself. Sinks stop writing even before they are stopped:
+//! see [`crate::lease`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use super::assignor::{decide, work_of};
 use super::failure_detector::Peers;
 use super::protocol::{Decision, Metadata, PROTOCOLS, Work};
 use crate::error::{Error, Result};
-use crate::herder::{Assignment, Herder, Share};
+use crate::herder::{AssignedWork, Assignment, Herder};
 use crate::store::{Change, SessionKey};
 
 /// The state of a worker's group membership.
@@ -52,10 +53,10 @@ enum Next {
 }
 
 /// How long a rebalance waits for revoked tasks to stop.
-const END_MAX: Duration = Duration::from_secs(8);
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The backoff after a failed request to the coordinator.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The age at which the session key is rotated.
 const KEY_AGE_MAX_MS: i64 = 3600 * 1000;
@@ -63,26 +64,27 @@ const KEY_AGE_MAX_MS: i64 = 3600 * 1000;
 impl Member {
     /// Participates in the group until `ended` is set, then leaves it.
     pub(super) async fn run(mut self, mut ended: watch::Receiver<bool>) {
-        let mut answered = Instant::now();
+        let mut last_response = Instant::now();
         while !*ended.borrow() {
-            let next = match self.generation(&mut answered, &mut ended).await {
+            let next = match self.generation(&mut last_response, &mut ended).await {
                 Ok(next) => next,
-                Err(error) => self.after(&error, answered).await,
+                Err(error) => self.after_error(&error, last_response).await,
             };
             match next {
                 Next::Rejoin => {}
-                Next::Lost => self.lose().await,
+                Next::Lost => self.stop_all_work().await,
                 Next::Leave => break,
             }
         }
-        self.lose().await;
+
+        self.stop_all_work().await;
         if let Err(error) = self.member.leave().await {
             tracing::warn!(%error, "failed to leave the worker group");
         }
     }
 
     /// Decides the next step after a group request failed.
-    async fn after(&mut self, error: &Error, answered: Instant) -> Next {
+    async fn after_error(&mut self, error: &Error, last_response: Instant) -> Next {
         let code = error.code();
         if [ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::ILLEGAL_GENERATION, ErrorCode::FENCED_INSTANCE_ID]
             .into_iter()
@@ -93,26 +95,27 @@ impl Member {
         }
         if code != Some(ErrorCode::REBALANCE_IN_PROGRESS) {
             tracing::warn!(%error, "a request to the group coordinator failed");
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
-        if answered.elapsed() > self.session { Next::Lost } else { Next::Rejoin }
+        if last_response.elapsed() > self.session { Next::Lost } else { Next::Rejoin }
     }
 
     /// Stops all connectors and tasks, which other workers may already be running.
-    async fn lose(&mut self) {
+    async fn stop_all_work(&mut self) {
         self.work = Work::default();
         let leader = self.assignment.borrow().leader.clone();
         self.assignment.send_replace(Assignment { leader, ..Assignment::default() });
-        self.carried_out().await;
+        self.wait_until_applied().await;
     }
 
     /// Runs one generation, from JoinGroup until the next rebalance.
     async fn generation(
         &mut self,
-        answered: &mut Instant,
+        last_response: &mut Instant,
         ended: &mut watch::Receiver<bool>,
     ) -> Result<Next> {
         self.herder.catch_up().await?;
+
         let mut metadata = Metadata {
             url: self.url.clone(),
             config_offset: self.herder.configs_now().offset,
@@ -120,18 +123,23 @@ impl Member {
         };
         let protocols = PROTOCOLS.map(|(name, version)| (name, metadata.encode(version)));
         let joined = self.member.join(&protocols).await?;
-        *answered = Instant::now();
+        *last_response = Instant::now();
+
         let version =
             PROTOCOLS.iter().find(|(name, _)| *name == joined.protocol).map_or(1, |(_, version)| *version);
         let leads = joined.leader == self.member.id();
         let (decisions, all) = if leads { self.lead(&joined, version).await? } else { Default::default() };
+
+        // The lease counts from the time of sending, because the coordinator's session timer cannot have started
+        // earlier.
         let sent_at = Instant::now();
         let decided = self.member.sync(decisions).await?;
         self.herder.lease().end_at(sent_at + self.session);
-        *answered = Instant::now();
+        *last_response = Instant::now();
+
         let decision = Decision::decode(decided)
             .ok_or_else(|| Error::retriable("the leader's assignment cannot be decoded"))?;
-        let end = !decision.revoked.is_empty();
+        let has_revoked = !decision.revoked.is_empty();
         self.work.remove(&decision.revoked);
         self.work.add(&decision.new);
         metadata.allocation = self.work.clone();
@@ -142,24 +150,29 @@ impl Member {
             tasks = self.work.tasks.len(),
             "the worker group has rebalanced"
         );
+
         let leader_url = crate::rest::address_of(&decision.leader_url);
         self.assignment.send_replace(Assignment {
             generation: joined.generation,
             leader: (!leads).then(|| leader_url.trim_end_matches('/').to_owned()),
-            share: Share::Of { connectors: self.work.connectors.clone(), tasks: self.work.tasks.clone() },
+            work: AssignedWork::Of {
+                connectors: self.work.connectors.clone(),
+                tasks: self.work.tasks.clone(),
+            },
         });
-        self.look_after(joined.members, &decision).await;
-        if end {
+
+        self.watch_peers(joined.members, &decision).await;
+        if has_revoked {
             // Revoked work can be reassigned only after it has stopped.
-            self.carried_out().await;
+            self.wait_until_applied().await;
             return Ok(Next::Rejoin);
         }
-        self.beat(leads.then_some(all), answered, ended).await
+        self.heartbeat_loop(leads.then_some(all), last_response, ended).await
     }
 
     /// Monitors all other workers, so that each death is detected even if several die. JoinGroup lists the
     /// members only to the leader.
-    async fn look_after(&mut self, mut members: Vec<(String, Bytes)>, decision: &Decision) {
+    async fn watch_peers(&mut self, mut members: Vec<(String, Bytes)>, decision: &Decision) {
         if members.is_empty() {
             members = self.group.members().await.unwrap_or_default();
         }
@@ -168,6 +181,7 @@ impl Member {
             members.into_iter().map(|(member, bytes)| (member, url_of(bytes))).collect();
         urls.insert(decision.leader.clone(), decision.leader_url.clone());
         urls.retain(|member, url| member != self.member.id() && !url.is_empty());
+
         let group = self.group.clone();
         self.peers = Peers::watch(urls, move |member| {
             let group = group.clone();
@@ -177,7 +191,7 @@ impl Member {
                     if !error.retriable() {
                         return;
                     }
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
             }
         });
@@ -187,6 +201,7 @@ impl Member {
     async fn lead(&self, joined: &Joined, version: i16) -> Result<(Vec<(String, Bytes)>, Work)> {
         self.herder.catch_up().await?;
         let configs = self.herder.configs_now();
+
         let known = joined
             .members
             .iter()
@@ -194,17 +209,18 @@ impl Member {
         let members = known.map(|(id, metadata)| (id, metadata.allocation)).collect();
         let all = work_of(&configs);
         let decided = decide(&all, &members);
-        let own = self.url.clone();
+        let leader_url = self.url.clone();
         let decisions = decided.into_iter().map(|(member, (new, revoked))| {
             let decision = Decision {
                 leader: self.member.id().to_owned(),
-                leader_url: own.clone(),
+                leader_url: leader_url.clone(),
                 config_offset: configs.offset,
                 new,
                 revoked,
             };
             (member, decision.encode(version))
         });
+
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         let now = now.as_millis() as i64;
         if configs.session_key.as_ref().is_none_or(|key| now - key.created > KEY_AGE_MAX_MS) {
@@ -216,33 +232,33 @@ impl Member {
 
     /// Sends heartbeats until the worker must rejoin. The leader also rejoins when the work that it assigned
     /// changes.
-    async fn beat(
+    async fn heartbeat_loop(
         &mut self,
-        shared_out: Option<Work>,
-        answered: &mut Instant,
+        assigned_work: Option<Work>,
+        last_response: &mut Instant,
         ended: &mut watch::Receiver<bool>,
     ) -> Result<Next> {
         let mut configs = self.herder.watch_configs();
         // Also detect config changes since the assignment was computed.
         configs.mark_changed();
-        let mut beat = tokio::time::interval_at(Instant::now() + self.heartbeat, self.heartbeat);
+        let mut heartbeats = tokio::time::interval_at(Instant::now() + self.heartbeat, self.heartbeat);
         loop {
             tokio::select! {
-                _ = beat.tick() => {
+                _ = heartbeats.tick() => {
                     let sent_at = Instant::now();
                     match self.member.heartbeat().await {
                         Ok(()) => {
-                            *answered = Instant::now();
+                            *last_response = Instant::now();
                             self.herder.lease().end_at(sent_at + self.session);
                         }
                         Err(error) if error.code().is_some() => return Err(error.into()),
-                        Err(error) if answered.elapsed() > self.session => return Err(error.into()),
+                        Err(error) if last_response.elapsed() > self.session => return Err(error.into()),
                         Err(error) => tracing::warn!(%error, "a heartbeat failed"),
                     }
                 }
                 Ok(()) = configs.changed() => {
-                    let now = work_of(&configs.borrow_and_update());
-                    if shared_out.as_ref().is_some_and(|all| *all != now) {
+                    let current_work = work_of(&configs.borrow_and_update());
+                    if assigned_work.as_ref().is_some_and(|all| *all != current_work) {
                         return Ok(Next::Rejoin);
                     }
                 }
@@ -252,10 +268,10 @@ impl Member {
     }
 
     /// Waits until the running connectors and tasks match the assignment.
-    async fn carried_out(&self) {
+    async fn wait_until_applied(&self) {
         let wanted = self.assignment.borrow().clone();
-        let mut done = self.herder.carried_out();
-        if tokio::time::timeout(END_MAX, done.wait_for(|done| *done == wanted)).await.is_err() {
+        let mut done = self.herder.applied_assignment();
+        if tokio::time::timeout(REVOCATION_TIMEOUT, done.wait_for(|done| *done == wanted)).await.is_err() {
             tracing::warn!("timed out waiting for revoked tasks to stop");
         }
     }

@@ -25,11 +25,11 @@ pub(super) struct Work {
 /// The member metadata that a worker sends in JoinGroup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Metadata {
-    /// Its REST address.
+    /// The worker's REST address.
     pub(super) url: String,
-    /// The offset up to which it has read the config topic.
+    /// The offset up to which the worker has read the config topic.
     pub(super) config_offset: i64,
-    /// Its current assignment.
+    /// The worker's current assignment.
     pub(super) allocation: Work,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Metadata {
 pub(super) struct Decision {
     /// The leader's member id.
     pub(super) leader: String,
-    /// Its REST address.
+    /// The leader's REST address.
     pub(super) leader_url: String,
     pub(super) config_offset: i64,
     /// Work to start, in addition to the current assignment.
@@ -47,6 +47,7 @@ pub(super) struct Decision {
     pub(super) revoked: Work,
 }
 
+/// The task number that stands for the connector itself.
 const CONNECTOR: i32 = -1;
 
 impl Work {

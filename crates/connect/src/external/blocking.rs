@@ -1,4 +1,5 @@
-//! A plugin's process with blocking calls, for transforms and converters. They block their task's runtime, so another thread drives it.
+//! A plugin's process with blocking calls, for transforms and converters. These calls block their task's runtime, so a
+//! separate thread drives the process.
 
 use std::sync::{Arc, mpsc};
 
@@ -11,7 +12,7 @@ use crate::error::{Error, Result};
 
 type Request = (&'static str, Vec<u8>);
 
-/// Dropping it stops the process.
+/// A handle on the thread that drives a plugin's process. Dropping the handle stops the process.
 pub(super) struct Blocking {
     class: String,
     requests: mpsc::Sender<Request>,
@@ -31,8 +32,9 @@ impl Blocking {
         class: &str,
         config: &Properties,
     ) -> Result<Self> {
-        let ((requests, incoming), (outgoing, results), name) =
-            (mpsc::channel(), mpsc::channel(), class.to_owned());
+        let (requests, incoming) = mpsc::channel();
+        let (outgoing, results) = mpsc::channel();
+        let name = class.to_owned();
         let run = move || {
             service_runtime::panics::unwind_on_this_thread();
             if let Err(error) = serve(&command, &name, incoming, &outgoing) {
@@ -43,6 +45,7 @@ impl Blocking {
             .name("plugin-calls".to_owned())
             .spawn(run)
             .map_err(|error| Error::fatal(error.to_string()))?;
+
         let process = Self { class: class.to_owned(), requests, results };
         process.exchange(
             call,
@@ -72,6 +75,7 @@ impl Blocking {
     }
 }
 
+/// Starts the process, and passes requests to it until the handle is dropped.
 fn serve(
     command: &Command,
     name: &str,

@@ -1,4 +1,4 @@
-//! The connector of a plugin. It has a process of its own, apart from those of its tasks.
+//! The connector of a plugin. The connector runs in a process of its own, separate from the processes of its tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,8 @@ async fn call_once(config: &Properties, name: &str, mut request: Json) -> Result
     Process::start(&external.command, external.plugin.class, CALL_TIMEOUT).await?.call(name, request).await
 }
 
-/// Passes on the plugin's requests until it is stopped.
+/// Polls the plugin for reconfiguration requests and errors, and passes them to the worker, until the connector is
+/// stopped.
 async fn watch(process: Arc<Mutex<Option<Process>>>, context: ConnectorContext) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -64,6 +65,7 @@ impl Connector for ExternalConnector {
             Ok(reply) => reply.errors,
             Err(error) => [("connector.class".to_owned(), vec![error.to_string()])].into(),
         };
+
         for (name, messages) in errors {
             let is_declared = validation.configs.iter().any(|info| info.name == name);
             for message in messages {

@@ -1,4 +1,4 @@
-//! A key or value converter of a plugin. It has a process of its own, and each conversion is one call.
+//! A key or value converter of a plugin. The converter has a process of its own, and each conversion is one call.
 //!
 //! A call and its result each have one record with the topic, the value and the headers. Serialized data has the schema `bytes`.
 
@@ -51,10 +51,13 @@ impl ExternalConverter {
         value: SchemaAndValue,
         headers: impl Iterator<Item = RecordHeader>,
     ) -> Result<ConnectRecord> {
-        let (mut record, mut writer) = (ConnectRecord::new(topic, value), Writer::default());
-        headers
-            .for_each(|header| record.headers.add(String::from_utf8_lossy(&header.key), wrap(header.value)));
+        let mut record = ConnectRecord::new(topic, value);
+        for header in headers {
+            record.headers.add(String::from_utf8_lossy(&header.key), wrap(header.value));
+        }
+        let mut writer = Writer::default();
         writer.write(&record, topic, None, None)?;
+
         let (process, reader) = &mut *self.0.lock();
         let mut records = process
             .call(call, writer.finish(call)?, |result| Ok(reader.records(serde_json::from_str(result)?)))?;

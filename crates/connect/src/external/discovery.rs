@@ -21,7 +21,7 @@ use crate::transform::TransformPlugin;
 
 pub(super) const MANIFEST: &str = "ottla-plugin.properties";
 const PROTOCOL: u32 = 1;
-/// Also ends a cycle of symbolic links.
+/// How many levels below a plugin's directory are searched for JARs. The limit also ends a cycle of symbolic links.
 const DEPTH_MAX: usize = 6;
 
 #[derive(Deserialize)]
@@ -83,6 +83,7 @@ struct Setting {
     doc: Option<String>,
 }
 
+/// Searches `plugin.path`, and starts each plugin once to ask for its classes.
 pub(super) async fn search(settings: &Settings) -> Found {
     let Found { mut connectors, mut transforms, mut converters, mut problems } = Found::default();
     for root in settings.path.iter().map(|root| std::path::absolute(root).unwrap_or_else(|_| root.into())) {
@@ -94,10 +95,13 @@ pub(super) async fn search(settings: &Settings) -> Found {
                 continue;
             }
         };
+
+        // Each subdirectory is one plugin, and the JARs directly in the root together form another.
         let (directories, files): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| entry.is_dir());
         let loose = (root, files.into_iter().filter(|file| is_jar(file)).collect());
         let locations =
             directories.into_iter().map(|directory| (directory.clone(), jars(&directory, DEPTH_MAX)));
+
         for (location, jars) in locations.chain([loose]) {
             let mut report =
                 |problem: &dyn std::fmt::Display| problems.push(format!("{}: {problem}", location.display()));
@@ -106,21 +110,24 @@ pub(super) async fn search(settings: &Settings) -> Found {
                 jars if jars.is_empty() => continue,
                 jars => java::Launch::new(jars, settings).map(Command::Java),
             };
+
             match describe(command).await {
                 Ok((command, description)) => {
                     description.problems.iter().for_each(|problem| report(problem));
-                    connectors.extend(description.connectors.into_iter().map(|one| external(one, &command)));
+                    connectors.extend(
+                        description.connectors.into_iter().map(|described| external(described, &command)),
+                    );
                     transforms.extend(
                         description
                             .transforms
                             .into_iter()
-                            .map(|one| stage(one, &command, TransformPlugin::external)),
+                            .map(|described| stage(described, &command, TransformPlugin::external)),
                     );
                     converters.extend(
                         description
                             .converters
                             .into_iter()
-                            .map(|one| stage(one, &command, ConverterPlugin::external)),
+                            .map(|described| stage(described, &command, ConverterPlugin::external)),
                     );
                 }
                 Err(error) => report(&error),
@@ -141,7 +148,7 @@ fn is_jar(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("jar"))
 }
 
-/// The file itself if it is a JAR, or the JARs up to `depth` levels below a directory.
+/// Returns the file itself if it is a JAR, or the JARs up to `depth` levels below a directory.
 pub(super) fn jars(path: &Path, depth: usize) -> Vec<PathBuf> {
     match entries(path) {
         Ok(entries) if depth > 0 => entries.iter().flat_map(|entry| jars(entry, depth - 1)).collect(),
@@ -149,13 +156,15 @@ pub(super) fn jars(path: &Path, depth: usize) -> Vec<PathBuf> {
     }
 }
 
-/// The process runs in the worker's directory, so words that name a file of the plugin are made absolute.
+/// Reads the command of a plugin's manifest. The process runs in the worker's directory, so words that name a file of
+/// the plugin are made absolute.
 fn read_manifest(directory: &Path) -> Result<Command> {
     let mut manifest = crate::files::read_properties(&directory.join(MANIFEST))?;
     let command = manifest.remove("command").unwrap_or_default();
     if command.trim().is_empty() || !manifest.is_empty() {
         return Err(Error::config(format!("{MANIFEST} must have the setting command, and no other")));
     }
+
     let resolve = |word| {
         Some(directory.join(word))
             .filter(|file| file.is_file())
@@ -182,10 +191,12 @@ fn external(described: Described, command: &Arc<Command>) -> External {
         Direction::Source => (Tasks::Source(|| Box::<ExternalSource>::default()), connector_config::SOURCE),
         Direction::Sink => (Tasks::Sink(|| Box::<ExternalSink>::default()), connector_config::SINK),
     };
-    // The worker reads its own settings with its own types.
+
+    // A plugin cannot redefine the worker's settings, because the worker reads those with its own types.
     let tables =
         [connector_config::CONNECTOR, connector_config::OTTLA, connector_config::SOURCE_DEAD_LETTERS, common];
     let is_own = |setting: &Setting| tables.iter().copied().flatten().all(|key| key.name != setting.name);
+
     let plugin = Plugin {
         class: described.class.leak(),
         aliases: &[],
@@ -197,7 +208,7 @@ fn external(described: Described, command: &Arc<Command>) -> External {
     External { plugin, command: command.clone(), has_undeclared_settings: described.undeclared_settings }
 }
 
-/// A plugin's transform or converter may read settings that it does not declare.
+/// The wildcard key of a plugin's transform or converter, which may read settings that it does not declare.
 pub(crate) const OTHER_SETTINGS: ConfigKey =
     ConfigKey::new("*", Type::Password, Importance::Low, "Other settings are passed on.").null();
 
@@ -210,8 +221,8 @@ fn stage<P>(
         .settings
         .into_iter()
         .filter(|setting| !["type", "predicate", "negate"].contains(&&*setting.name));
-    let (class, keys) =
-        (&*described.class.leak(), own.map(key).chain([OTHER_SETTINGS]).collect::<Vec<_>>().leak());
+    let class = &*described.class.leak();
+    let keys = own.map(key).chain([OTHER_SETTINGS]).collect::<Vec<_>>().leak();
     Stage { class, plugin: Box::leak(Box::new(plugin(class, keys))), command: command.clone() }
 }
 
@@ -232,6 +243,7 @@ fn key(setting: Setting) -> ConfigKey {
         "low" => Importance::Low,
         _ => Importance::High,
     };
+
     let key = ConfigKey::new(setting.name.leak(), kind, importance, setting.doc.unwrap_or_default().leak());
     match setting.default {
         _ if setting.required => key,

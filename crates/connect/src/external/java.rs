@@ -1,4 +1,5 @@
-//! Starts the host, the Java program that runs a connector's JARs as a plugin. It is compiled on first use.
+//! Starts the host, which is the Java program that runs a connector's JARs as a plugin. The host is compiled on first
+//! use.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,15 +26,16 @@ const SOURCES: [(&str, &str); 10] = sources![
     "Transform.java",
     "WorkerSinkTaskContext.java"
 ];
-/// As in Kafka, a plugin cannot replace these.
+/// The names of the API's JARs. They come first on the class path, so that a plugin cannot replace them, as in Kafka.
 const API: [&str; 3] = ["connect-api", "kafka-clients", "slf4j-api"];
-/// The JVM takes options from these too.
+/// The environment variables from which the JVM takes further options.
 const OPTION_VARIABLES: [&str; 3] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS"];
-/// Options that make a JVM lighter, each with the text that marks a user's own choice in the matter.
+/// Options that make a JVM lighter. Each is paired with a marker, and is left out if one of the user's options
+/// contains that marker.
 const DEFAULT_OPTIONS: [(&str, &str); 3] = [
     // A JVM with two collectors does not start.
     ("GC", "-XX:+UseSerialGC"),
-    // Configuring log4j-core takes half of the start.
+    // A simple logger is used, because configuring log4j-core takes half of the startup time.
     ("log4j", "-Dlog4j2.loggerContextFactory=org.apache.logging.log4j.simple.SimpleLoggerContextFactory"),
     ("log4j", "-Dorg.apache.logging.log4j.simplelog.level=WARN"),
 ];
@@ -48,13 +50,13 @@ pub(super) struct Launch {
 
 impl Launch {
     pub(super) fn new(plugin: Vec<PathBuf>, settings: &Settings) -> Result<Self> {
-        let is = |jar: &Path, name: &str| {
+        let has_name = |jar: &Path, name: &str| {
             jar.file_name().is_some_and(|file| file.to_string_lossy().starts_with(name))
         };
         let all =
             settings.java_classpath.iter().flat_map(|entry| jars(entry.trim_end_matches('*').as_ref(), 1));
-        let (api, libraries): (Vec<_>, _) = all.partition(|jar| API.iter().any(|name| is(jar, name)));
-        match API.iter().find(|name| !api.iter().any(|jar| is(jar, name))) {
+        let (api, libraries): (Vec<_>, _) = all.partition(|jar| API.iter().any(|name| has_name(jar, name)));
+        match API.iter().find(|name| !api.iter().any(|jar| has_name(jar, name))) {
             Some(name) => Err(Error::config(format!(
                 "a Java plugin needs {name} on plugin.java.classpath; set it to the libs directory of Apache Kafka"
             ))),
@@ -68,6 +70,7 @@ impl Launch {
         let host = host.map_err(|error| Error::fatal(error.to_string()))?.map_err(|why| {
             Error::fatal(format!("cannot compile the Java host, which needs a JDK 17 or later: {why}"))
         })?;
+
         let classpath = [&[host][..], &self.api, &self.plugin, &self.libraries].concat();
         let mut command = Command::new(tool("java"));
         // The JVM's own warnings go to standard output by default, where they would break the protocol.
@@ -78,6 +81,7 @@ impl Launch {
             "-XX:+ExitOnOutOfMemoryError",
             "-Dlog4j2.level=WARN",
         ]);
+
         let inherited = OPTION_VARIABLES.iter().filter_map(|name| std::env::var(name).ok());
         let chosen = self.options.iter().cloned().chain(inherited).collect::<Vec<_>>().join(" ");
         command
@@ -90,6 +94,7 @@ impl Launch {
     }
 }
 
+/// Returns the default options that the user's options do not override. An `@file` option may override any of them.
 fn default_options(chosen: &str) -> impl Iterator<Item = &'static str> {
     let is_left_open = |marker: &str| {
         !chosen.split_whitespace().any(|option| option.starts_with('@') || option.contains(marker))
@@ -103,7 +108,8 @@ fn tool(name: &str) -> PathBuf {
         .map_or_else(|| name.into(), |home| Path::new(&home).join("bin").join(name))
 }
 
-/// Returns the directory of the host's classes. They are compiled again if temporary files have been cleaned up.
+/// Returns the directory of the host's classes. The classes are compiled again if temporary files have been cleaned
+/// up.
 fn compiled(api: &[PathBuf]) -> std::result::Result<PathBuf, Box<dyn std::error::Error + Send + Sync>> {
     static DIRECTORY: Mutex<Option<(PathBuf, usize)>> = Mutex::new(None);
     let count = |directory: &Path| std::fs::read_dir(directory.join("ottla/host")).map_or(0, Iterator::count);
@@ -111,6 +117,7 @@ fn compiled(api: &[PathBuf]) -> std::result::Result<PathBuf, Box<dyn std::error:
     if let Some((directory, _)) = known.as_ref().filter(|(directory, classes)| count(directory) == *classes) {
         return Ok(directory.clone());
     }
+
     let directory = tempfile::Builder::new().prefix("ottla-java-host-").tempdir()?;
     let mut javac = Command::new(tool("javac"));
     javac
@@ -118,7 +125,8 @@ fn compiled(api: &[PathBuf]) -> std::result::Result<PathBuf, Box<dyn std::error:
         .arg(std::env::join_paths(api)?)
         .arg("-d")
         .arg(directory.path());
-    // The names of a JAR's entries are not compressed.
+
+    // The search needs no unzipping, because the names of a JAR's entries are not compressed.
     let has_metrics = |jar| {
         std::fs::read(jar)
             .is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("metrics/PluginMetrics.class"))
@@ -132,6 +140,7 @@ fn compiled(api: &[PathBuf]) -> std::result::Result<PathBuf, Box<dyn std::error:
         std::fs::write(directory.path().join(name), text)?;
         javac.arg(directory.path().join(name));
     }
+
     let output = javac.output().map_err(|error| format!("javac: {error}"))?;
     if !output.status.success() {
         return Err(format!("{:.1000}", String::from_utf8_lossy(&output.stderr)).into());

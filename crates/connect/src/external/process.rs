@@ -28,7 +28,7 @@ const LINE_MAX: usize = 256 << 20;
 const LOG_LINE_MAX: u64 = 8192;
 /// The number of log lines that the status of a crashed plugin shows.
 const LOG_LINES: usize = 10;
-/// For the calls that no task's deadline covers.
+/// The timeout of the calls that no task's deadline covers.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(90);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -45,9 +45,9 @@ pub(super) struct Process {
     output: pipe::Receiver,
     unsent: BytesMut,
     received: BytesMut,
-    /// The length of the part of `received` that has no line break.
+    /// How many bytes of `received` are known to have no line break.
     searched: usize,
-    /// Requests whose responses have not been read.
+    /// The number of requests whose responses have not been read.
     outstanding: usize,
     log: Arc<Mutex<VecDeque<String>>>,
     timeout: Duration,
@@ -79,7 +79,7 @@ impl Process {
         Ok((Self::start(&external.command, name, timeout).await?, external))
     }
 
-    /// `name` labels its log lines.
+    /// Starts a plugin's process. `name` labels the process's lines in the worker's log.
     pub(super) async fn start(command: &Command, name: &str, timeout: Duration) -> Result<Self> {
         let mut command = match command {
             Command::Java(launch) => launch.command().await?,
@@ -89,7 +89,8 @@ impl Process {
                 command
             }
         };
-        // In its own process group, Ctrl-C does not kill it before the worker has stopped it.
+
+        // The plugin gets its own process group, so that Ctrl-C does not kill it before the worker has stopped it.
         let spawned = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -99,6 +100,7 @@ impl Process {
         let failed =
             |error| Error::fatal(format!("cannot start {}: {error}", command.get_program().display()));
         let mut child = spawned.map_err(failed)?;
+
         let (Some(input), Some(output), Some(errors)) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take())
         else {
@@ -120,7 +122,7 @@ impl Process {
         })
     }
 
-    /// `request` is an object. The name of the call is added to it.
+    /// Makes a call and parses its result. `request` is a JSON object, to which the name of the call is added.
     pub(super) async fn call<T: DeserializeOwned>(&mut self, name: &str, mut request: Json) -> Result<T> {
         request["call"] = name.into();
         self.call_with(name, request.to_string().as_bytes(), |result| serde_json::from_str(result)).await
@@ -136,6 +138,7 @@ impl Process {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
+
         self.unsent.extend_from_slice(request);
         self.unsent.extend_from_slice(b"\n");
         self.outstanding += 1;
@@ -148,6 +151,7 @@ impl Process {
                     .await);
             }
         };
+
         let outcome = serde_json::from_slice(&line).and_then(|response| match response {
             Response { error: Some(Failure { kind, message }), .. } => {
                 Ok(Err(Error::new(error_kind(&kind), message)))
@@ -169,6 +173,7 @@ impl Process {
     /// Writes what is unsent, and returns the response to the last request.
     async fn exchange(&mut self) -> std::result::Result<BytesMut, String> {
         loop {
+            // Responses to earlier, cancelled calls come first, and are discarded.
             if let Some(at) = memchr::memchr(b'\n', &self.received[self.searched..]) {
                 let line = self.received.split_to(std::mem::take(&mut self.searched) + at + 1);
                 self.outstanding -= 1;
@@ -177,6 +182,7 @@ impl Process {
                 }
                 continue;
             }
+
             self.searched = self.received.len();
             if self.searched > LINE_MAX {
                 return Err(format!("sent a line of more than {} MiB", LINE_MAX >> 20));
@@ -186,7 +192,7 @@ impl Process {
                 read = self.output.read_buf(&mut self.received) => if read.unwrap_or(0) == 0 {
                     return Err("ended".to_owned());
                 },
-                // After a failed write, the end of its output follows.
+                // A failed write is ignored, because the end of the plugin's output follows and reports the failure.
                 written = self.input.write(&self.unsent), if !self.unsent.is_empty() => {
                     let count = written.unwrap_or(self.unsent.len());
                     self.unsent.advance(count);
@@ -197,11 +203,12 @@ impl Process {
 
     /// Kills the process, and returns the error of this and all later calls.
     async fn fail(&mut self, call: &str, why: &str) -> Error {
-        // Time for its last log lines, and to exit by itself.
+        // The pause gives the plugin time to write its last log lines, and to exit without being killed.
         tokio::time::sleep(Duration::from_millis(200)).await;
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         let is_running = matches!(waitid(WaitId::Pid(Pid::from_child(&self.child)), options), Ok(None));
         self.kill();
+
         let status = match self.child.wait() {
             Ok(status) if is_running && status.signal() == Some(Signal::KILL.as_raw()) => {
                 "it closed its output, and was killed".to_owned()
@@ -223,7 +230,8 @@ impl Process {
         }
     }
 
-    /// Only before the child is reaped, while its id cannot have been reused.
+    /// Kills the plugin's process group. Call this only before the child is reaped, because its id may be reused
+    /// afterwards.
     fn kill(&mut self) {
         let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
         let _ = self.child.kill();

@@ -52,6 +52,7 @@ fn write_project(directory: &Path, is_source: bool, files: &[(&str, &str)]) -> R
             "'{name}' must begin with a letter, and have only letters, digits, - and _"
         )));
     }
+
     let suffix = if is_source { "Source" } else { "Sink" };
     let words: String = name
         .split(['-', '_'])
@@ -63,6 +64,7 @@ fn write_project(directory: &Path, is_source: bool, files: &[(&str, &str)]) -> R
         Some(_) => words,
         None => words + suffix,
     };
+
     let write = || {
         directory.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         std::fs::create_dir(directory)?;

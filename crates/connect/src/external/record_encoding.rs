@@ -93,7 +93,8 @@ struct Header<'a> {
     schema: Option<usize>,
 }
 
-/// Keeps one `Arc` for each schema, because converters and transforms cache by address.
+/// Reads the records of a plugin's results. It keeps one `Arc` for each schema, because converters and transforms
+/// cache by address.
 #[derive(Default)]
 pub(super) struct Reader(HashMap<String, SchemaRef>);
 
@@ -117,8 +118,9 @@ impl Reader {
             });
             read_data(value.map(RawValue::get), schema.transpose()?)
         };
-        let (mut partitions, mut records) =
-            (HashMap::<&str, Arc<OffsetMap>>::new(), Vec::with_capacity(batch.records.len()));
+
+        let mut partitions = HashMap::<&str, Arc<OffsetMap>>::new();
+        let mut records = Vec::with_capacity(batch.records.len());
         for polled in batch.records {
             let partition = polled.source_partition.map_or("{}", RawValue::get);
             let convert = || {
@@ -131,8 +133,9 @@ impl Reader {
                 {
                     return Err(Error::data("its partition or timestamp is negative"));
                 }
-                let (key, value) =
-                    (data(polled.key, polled.key_schema)?, data(polled.value, polled.value_schema)?);
+
+                let key = data(polled.key, polled.key_schema)?;
+                let value = data(polled.value, polled.value_schema)?;
                 let source_partition = match partitions.get(partition) {
                     Some(known) => known.clone(),
                     None => Arc::new(
@@ -152,6 +155,7 @@ impl Reader {
                     source_partition,
                 ))
             };
+
             let (record, source_partition) = convert().map_err(|error| {
                 Error::fatal(format!(
                     "the plugin's record at {partition} {} is invalid: {error}",
@@ -173,7 +177,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Leaves the request unchanged if the record has no JSON form.
+    /// Adds a sink's record to the request. If the record has no JSON form, the request stays unchanged.
     pub(super) fn add(&mut self, SinkRecord { record, origin, offset, .. }: &SinkRecord) -> Result<()> {
         let length = self.records.len();
         self.write(record, &origin.topic, Some(origin.partition.0), Some(*offset))
@@ -186,7 +190,8 @@ impl Writer {
         serde_json::to_writer(&mut self.records, value).expect("strings and integers are valid JSON");
     }
 
-    /// A source's record has no offset. The Java host relies on the order of the members, also in [`Writer::finish`].
+    /// Appends a record. A source's record has no offset. The Java host relies on the order of the members, both here
+    /// and in [`Writer::finish`].
     pub(super) fn write(
         &mut self,
         record: &ConnectRecord,
@@ -213,7 +218,8 @@ impl Writer {
 
     fn data(&mut self, [prefix, schema_prefix]: [&str; 2], data: &SchemaAndValue) -> Result<()> {
         if let Some(schema) = &data.schema {
-            // A few recent ones, so that a schema for each record does not take quadratic time.
+            // Only the most recent schemas are searched, so that a batch with a new schema for each record does not
+            // take quadratic time.
             let recent = self
                 .schemas
                 .iter()

@@ -36,7 +36,7 @@ pub(super) struct ExternalSink {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Reply {
-    /// Of `flush`: what may be committed, if not all.
+    /// In the result of `flush`: the offsets that may be committed. `None` allows all.
     offsets: Option<Vec<Position>>,
     rejected: Vec<Position>,
     seek: Vec<Position>,
@@ -44,7 +44,8 @@ struct Reply {
     resume: Vec<Position>,
     commit: bool,
 
-    /// Of `put`: a retriable error, which unlike a failed call can come with requests.
+    /// In the result of `put`: a retriable error. Unlike a failed call, such a result can still carry the requests
+    /// above.
     retry: Option<String>,
     retry_ms: Option<u64>,
 }
@@ -65,18 +66,20 @@ impl ExternalSink {
                 "{partition}@{offset}: {}",
                 rejected.message.as_deref().unwrap_or("the plugin rejected the record")
             );
-            // Fatal, because other errors would let the worker commit the records before it that the plugin still buffers.
+            // The error is fatal, because other kinds would let the worker commit earlier records that the plugin
+            // still buffers.
             let record = self.kept.get(&(partition, offset)).ok_or_else(|| Error::fatal(&message))?;
             self.context
                 .report(record, Error::data(message))
                 .await
                 .map_err(|error| Error::fatal(error.to_string()))?;
         }
-        reply
-            .seek
-            .iter()
-            .filter_map(|at| Some((at.partition(), at.offset?)))
-            .for_each(|(partition, offset)| self.context.offset(partition, offset));
+
+        for position in &reply.seek {
+            if let Some(offset) = position.offset {
+                self.context.offset(position.partition(), offset);
+            }
+        }
         self.context.pause(&reply.pause.iter().map(Position::partition).collect::<Vec<_>>());
         self.context.resume(&reply.resume.iter().map(Position::partition).collect::<Vec<_>>());
         if reply.commit || self.kept_bytes > KEPT_BYTES_MAX {
@@ -120,7 +123,8 @@ impl ExternalSink {
 
 #[async_trait]
 impl SinkTask for ExternalSink {
-    /// Other plugins exchange JSON, and are written for the values that the topic has.
+    /// Only Java plugins get schemas from headers. Other plugins exchange JSON, and are written for the values that
+    /// the topic has.
     fn uses_schemas(&self) -> bool {
         self.is_java
     }
@@ -145,6 +149,7 @@ impl SinkTask for ExternalSink {
             self.context.request_commit();
         }
         self.send_group().await?;
+
         let mut writer = Writer::default();
         for record in records {
             if let Err(error) = writer.add(record) {
@@ -157,6 +162,7 @@ impl SinkTask for ExternalSink {
                 self.kept_bytes += record.record.memory_bytes();
             }
         }
+
         let reply =
             self.call("put", &writer.finish("put")?).await.map_err(|error| match records.first() {
                 Some(first) => error.within(format!("the batch at {}@{}", first.origin, first.offset)),
@@ -178,8 +184,11 @@ impl SinkTask for ExternalSink {
             }
             reply => reply?,
         };
+
         self.kept.retain(|(partition, offset), _| offsets.get(partition).is_none_or(|next| offset >= next));
         self.kept_bytes = self.kept.values().map(|record| record.record.memory_bytes()).sum();
+
+        // The plugin may hold offsets back, but cannot commit beyond the records that it was given.
         let Some(safe) = reply.offsets else { return Ok(offsets) };
         let within_put = |at: &Position| {
             Some((at.partition(), at.offset?.min(*offsets.get(&at.partition())?)))

@@ -18,8 +18,9 @@ pub(super) struct ExternalSource {
     process: Option<Process>,
     context: SourceTaskContext,
     reader: Reader,
-    /// The sizes of the polls that have not been reported as delivered, and the number of those that have.
+    /// The record counts of the polls that have not yet been reported to the plugin as delivered.
     in_flight: VecDeque<usize>,
+    /// The number of polls that have been reported to the plugin as delivered.
     delivered_polls: u64,
 }
 
@@ -31,27 +32,31 @@ impl ExternalSource {
         rejections: Vec<Option<String>>,
     ) -> Result<Vec<SourceRecord>> {
         let (mut records, mut uncovered) = (Vec::with_capacity(polled.len()), Vec::new());
-        for (one, rejection) in polled.into_iter().zip(rejections) {
-            uncovered
-                .retain(|(partition, _)| one.source_offset.is_none() || *partition != one.source_partition);
+        for (record, rejection) in polled.into_iter().zip(rejections) {
+            uncovered.retain(|(partition, _)| {
+                record.source_offset.is_none() || *partition != record.source_partition
+            });
             let Some(reason) = rejection else {
-                records.push(one);
+                records.push(record);
                 continue;
             };
             self.context.reject(
-                one.record,
+                record.record,
                 Error::data(format!(
                     "the plugin's record at {} is invalid: {reason}",
-                    json!(one.source_offset)
+                    json!(record.source_offset)
                 )),
             )?;
-            uncovered.extend(one.source_offset.map(|offset| (one.source_partition, offset)));
+            uncovered.extend(record.source_offset.map(|offset| (record.source_partition, offset)));
         }
-        uncovered.into_iter().for_each(|(partition, offset)| self.context.advance(partition, offset));
+
+        for (partition, offset) in uncovered {
+            self.context.advance(partition, offset);
+        }
         Ok(records)
     }
 
-    /// The number of records that have been delivered since the last call.
+    /// Returns the number of records that have been delivered since the last call.
     fn take_delivered(&mut self) -> usize {
         let before = std::mem::replace(&mut self.delivered_polls, self.context.delivered_polls());
         self.in_flight.drain(..(self.delivered_polls - before) as usize).sum()
@@ -83,6 +88,7 @@ impl SourceTask for ExternalSource {
         };
         let (rejections, polled) =
             running(&mut self.process)?.call_with("poll", request.as_bytes(), read).await?;
+
         let mut records = self.without_rejected(polled?, rejections)?;
         if let Some(last) = records.last_mut() {
             // The worker commits a transaction only at an offset, and some sources have none.

@@ -1,4 +1,4 @@
-//! A transform of a plugin. It has a process of its own, and each record is one call.
+//! A transform of a plugin. The transform has a process of its own, and each record is one call.
 
 use super::blocking::Blocking;
 use super::record_encoding::{Reader, Writer};
@@ -25,6 +25,10 @@ impl Transform for ExternalTransform {
         let mut writer = Writer::default();
         writer.write(&record, &record.topic, record.partition, offset)?;
         let read = |result: &str| Ok(self.1.records(serde_json::from_str(result)?));
-        Ok(self.0.call("transform", writer.finish("transform")?, read)?.pop().map(|one| one.record))
+        Ok(self
+            .0
+            .call("transform", writer.finish("transform")?, read)?
+            .pop()
+            .map(|transformed| transformed.record))
     }
 }

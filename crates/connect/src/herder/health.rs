@@ -20,12 +20,12 @@ use crate::worker::reads_committed;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A finding, and how long it must last before it is reported.
-struct Suspicion {
+struct Candidate {
     finding: Finding,
     patience_ms: i64,
 }
 
-impl Suspicion {
+impl Candidate {
     fn certain(finding: Finding) -> Self {
         Self { finding, patience_ms: 0 }
     }
@@ -36,15 +36,17 @@ impl Suspicion {
 }
 
 impl Herder {
-    /// Returns the problems and warnings of all connectors. Their causes can quote records.
+    /// Returns the problems and warnings of all connectors. The causes in them can quote records.
     pub fn findings(&self) -> Vec<Finding> {
         let configs = self.configs_now();
         let now_ms = now_ms();
         let started = configs.connectors.keys().filter(|name| configs.target(name) == Target::Started);
-        let mut all = Vec::from_iter(started.flat_map(|name| self.suspicions(name, &configs)));
-        self.shared.onsets.lock().date(all.iter_mut().map(|suspicion| &mut suspicion.finding), now_ms);
-        all.retain(|one| one.patience_ms == 0 || one.finding.has_lasted(one.patience_ms, now_ms));
-        all.into_iter().map(|suspicion| suspicion.finding).collect()
+        let mut all = Vec::from_iter(started.flat_map(|name| self.candidates(name, &configs)));
+        self.shared.onsets.lock().date(all.iter_mut().map(|candidate| &mut candidate.finding), now_ms);
+        all.retain(|candidate| {
+            candidate.patience_ms == 0 || candidate.finding.has_lasted(candidate.patience_ms, now_ms)
+        });
+        all.into_iter().map(|candidate| candidate.finding).collect()
     }
 
     /// Notes when each finding begins, so that its age does not depend on the time of the first status request.
@@ -60,7 +62,8 @@ impl Herder {
         let configs = self.configs_now();
         let mut report = Report::default();
         report.findings = self.findings();
-        // The reason for a denial has only names.
+
+        // The cause of a denial stays visible, because it contains only names and no data.
         for finding in report.findings.iter_mut().filter(|finding| finding.code != Code::ConnectorDenied) {
             let name = &finding.subject.name;
             if !caller.is_some_and(|caller| !caller.is_restricted() || self.may_see_errors(caller, name)) {
@@ -68,6 +71,7 @@ impl Herder {
             }
             finding.topics.retain(|topic| caller.is_some_and(|caller| caller.sees_topic(topic)));
         }
+
         for (name, config) in &configs.connectors {
             let listed = config.get("topics").into_iter().flat_map(|topics| topics.split(','));
             let listed = listed.map(str::trim).filter(|topic| !topic.is_empty()).map(str::to_owned);
@@ -88,16 +92,18 @@ impl Herder {
         report
     }
 
-    /// A connector and its tasks share one finding of each kind, with the earliest time.
-    fn suspicions(&self, name: &str, configs: &Snapshot) -> Vec<Suspicion> {
+    /// Returns the candidate findings of a connector. The connector and its tasks share one finding of each kind, with
+    /// the earliest time.
+    fn candidates(&self, name: &str, configs: &Snapshot) -> Vec<Candidate> {
         let statuses = &self.shared.statuses;
         let subject = Subject::new(Kind::Connector, name);
-        let own = statuses.connector(name);
+        let connector_status = statuses.connector(name);
         let task_count = configs.tasks_of(name).len();
-        let mut all = of_status(&subject, own.as_ref(), statuses.connector_remarks(name));
-        match own.filter(|status| status.state == State::Running).map(|status| status.trace) {
+        let mut all = of_status(&subject, connector_status.as_ref(), statuses.connector_remarks(name));
+
+        match connector_status.filter(|status| status.state == State::Running).map(|status| status.trace) {
             Some(Some(trace)) => {
-                all.push(Suspicion::if_lasting(Finding::new(
+                all.push(Candidate::if_lasting(Finding::new(
                     subject.clone(),
                     Code::ConnectorStalled,
                     message(&trace),
@@ -105,7 +111,7 @@ impl Herder {
             }
             Some(None) if task_count == 0 => {
                 let cause = "it has found nothing to do, and has no task";
-                all.push(Suspicion::if_lasting(Finding::new(
+                all.push(Candidate::if_lasting(Finding::new(
                     subject.clone(),
                     Code::ConnectorWithoutInput,
                     cause,
@@ -113,10 +119,12 @@ impl Herder {
             }
             _ => {}
         }
+
         for task in (0..task_count).map(|number| TaskId::new(name, number)) {
             all.extend(of_status(&subject, statuses.task(&task).as_ref(), statuses.remarks(&task)));
         }
-        all.sort_by_key(|suspicion| (suspicion.finding.code, suspicion.patience_ms));
+
+        all.sort_by_key(|candidate| (candidate.finding.code, candidate.patience_ms));
         all.dedup_by(|other, kept| {
             let is_same = other.finding.code == kept.finding.code;
             if is_same {
@@ -144,27 +152,28 @@ impl Herder {
     }
 }
 
-/// Takes the findings that were stored with a status, and judges its state unless they have a problem.
-fn of_status(subject: &Subject, status: Option<&Status>, remarks: Remarks) -> Vec<Suspicion> {
+/// Returns the findings that were stored with a status. Unless one of them is a problem, a finding about the state is
+/// added.
+fn of_status(subject: &Subject, status: Option<&Status>, remarks: Remarks) -> Vec<Candidate> {
     let has_problem = remarks.findings.iter().any(Finding::is_problem);
     let of_state = of_state(subject, status).filter(|_| !has_problem);
-    remarks.findings.into_iter().map(Suspicion::certain).chain(of_state).collect()
+    remarks.findings.into_iter().map(Candidate::certain).chain(of_state).collect()
 }
 
-/// Judges a connector or task that should be running.
-fn of_state(subject: &Subject, status: Option<&Status>) -> Option<Suspicion> {
+/// Returns the finding about the state of a connector or task that should be running, if the state deserves one.
+fn of_state(subject: &Subject, status: Option<&Status>) -> Option<Candidate> {
     let new = |code, cause| Finding::new(subject.clone(), code, cause);
     let trace = status.and_then(|status| status.trace.as_deref()).map(message);
     match (status.map_or(State::Unassigned, |status| status.state), trace) {
         (State::Running, _) => None,
         (State::Failed, trace) => {
-            Some(Suspicion::certain(new(Code::ConnectorFailed, trace.unwrap_or("it has failed"))))
+            Some(Candidate::certain(new(Code::ConnectorFailed, trace.unwrap_or("it has failed"))))
         }
-        (State::Paused, Some(denial)) => Some(Suspicion::certain(new(Code::ConnectorDenied, denial))),
+        (State::Paused, Some(denial)) => Some(Candidate::certain(new(Code::ConnectorDenied, denial))),
         (State::Restarting, _) => {
-            Some(Suspicion::if_lasting(new(Code::ConnectorStalled, "it has not started")))
+            Some(Candidate::if_lasting(new(Code::ConnectorStalled, "it has not started")))
         }
-        _ => Some(Suspicion::if_lasting(new(
+        _ => Some(Candidate::if_lasting(new(
             Code::ConnectorUnassigned,
             "no worker runs it, or one of its tasks",
         ))),

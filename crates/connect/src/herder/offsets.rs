@@ -38,7 +38,7 @@ impl Herder {
             all.retain(|entry| {
                 !entry["partition"].as_object().is_some_and(|partition| partition.keys().any(is_internal))
             });
-            for offset in all.iter_mut().filter_map(|one| one["offset"].as_object_mut()) {
+            for offset in all.iter_mut().filter_map(|entry| entry["offset"].as_object_mut()) {
                 offset.retain(|field, _| !is_internal(field));
             }
             all
@@ -53,15 +53,16 @@ impl Herder {
         let (admin, group) = self.group(name, config).await?;
         let mut found = admin.list_consumer_group_offsets(&[&group]).await;
         let committed = found.remove(&group).unwrap_or(Ok(Vec::new())).map_err(Error::from)?;
-        let mut committed: Vec<_> = committed.into_iter().filter(|(_, one)| one.offset.0 >= 0).collect();
+        let mut committed: Vec<_> =
+            committed.into_iter().filter(|(_, committed)| committed.offset.0 >= 0).collect();
         committed.sort_by(|(a, _), (b, _)| a.cmp(b));
-        let each = committed.into_iter().map(|(partition, committed)| {
+        let entries = committed.into_iter().map(|(partition, committed)| {
             json!({
                 "partition": {TOPIC: &*partition.topic, PARTITION: partition.partition.0},
                 "offset": {OFFSET: committed.offset.0},
             })
         });
-        Ok(each.collect())
+        Ok(entries.collect())
     }
 
     /// Alters the offsets of a stopped connector. A null offset deletes it.
@@ -79,17 +80,20 @@ impl Herder {
             .iter()
             .map(|pair| (object(&pair["partition"]).unwrap_or_default(), object(&pair["offset"])))
             .collect();
+
         let plugin = self.plugin_of(&config)?;
-        // A capture never writes these partitions, and reads them while it runs.
+        // A snapshot request needs no stop: change data capture never writes these source partitions, and reads them
+        // while it runs.
         let is_snapshot_request = plugin.keys.iter().any(|key| key.name == "ottla.resnapshot")
             && pairs.iter().all(|(partition, _)| partition.contains_key("ottla.snapshot"));
         if !is_snapshot_request {
-            self.stopped(name)?;
+            self.check_stopped(name)?;
         }
+
         let changes = if plugin.is_source() {
             OffsetChanges::Source(pairs)
         } else {
-            OffsetChanges::Sink(sink(&pairs)?)
+            OffsetChanges::Sink(parse_sink_offsets(&pairs)?)
         };
         self.apply(name, &plugin, changes, false).await
     }
@@ -101,7 +105,7 @@ impl Herder {
     pub(crate) async fn reset_offsets(&self, name: &str) -> Result<Json> {
         let config = self.config(name)?;
         let plugin = self.plugin_of(&config)?;
-        self.stopped(name)?;
+        self.check_stopped(name)?;
         let changes = if plugin.is_source() {
             let stored = self.shared.offsets.read(name).await?;
             OffsetChanges::Source(stored.all().into_iter().map(|(partition, _)| (partition, None)).collect())
@@ -114,7 +118,7 @@ impl Herder {
         self.apply(name, &plugin, changes, true).await
     }
 
-    fn stopped(&self, name: &str) -> Result<()> {
+    fn check_stopped(&self, name: &str) -> Result<()> {
         let now = self.shared.configs.now();
         if now.target(name) == Target::Stopped && now.tasks_of(name).is_empty() {
             return Ok(());
@@ -137,12 +141,15 @@ impl Herder {
     ) -> Result<Json> {
         let config = self.with_release(name, self.shared.providers.resolve(&self.config(name)?)?);
         check_key_files(&config)?;
+
+        // The connector is asked first, so that offsets which it refuses are never stored.
         let connector = (plugin.connector)();
-        let (known, done) = if is_reset {
+        let (is_supported, done) = if is_reset {
             (connector.reset_offsets(&config, &changes).await?, "reset")
         } else {
             (connector.alter_offsets(&config, &changes).await?, "altered")
         };
+
         match changes {
             OffsetChanges::Source(pairs) => {
                 let pairs = pairs.into_iter().map(|(partition, offset)| (partition.into(), offset)).collect();
@@ -160,7 +167,8 @@ impl Herder {
                 }
             }
         }
-        let message = if known {
+
+        let message = if is_supported {
             format!("The offsets for this connector have been {done} successfully")
         } else {
             format!(
@@ -176,17 +184,19 @@ impl Herder {
         let set =
             offsets.iter().filter_map(|(partition, offset)| Some((partition.clone(), Offset((*offset)?))));
         let set: BTreeMap<_, _> = set.collect();
-        let forget = offsets.into_iter().filter(|(_, offset)| offset.is_none());
-        let forget: Vec<_> = forget.map(|(partition, _)| partition).collect();
+        let deleted = offsets.into_iter().filter(|(_, offset)| offset.is_none());
+        let deleted: Vec<_> = deleted.map(|(partition, _)| partition).collect();
+
         let mut results = Vec::new();
         if !set.is_empty() {
             let done = admin.alter_consumer_group_offsets(&group, &set).await;
             results.extend(done.map_err(Error::from)?.into_values());
         }
-        if !forget.is_empty() {
-            let done = admin.delete_consumer_group_offsets(&group, &forget).await;
+        if !deleted.is_empty() {
+            let done = admin.delete_consumer_group_offsets(&group, &deleted).await;
             results.extend(done.map_err(Error::from)?.into_values());
         }
+
         let done: std::result::Result<(), client::Error> = results.into_iter().collect();
         Ok(done.map_err(|error| {
             Error::from(error).within(format!("cannot alter the offsets of the group {group}"))
@@ -203,9 +213,11 @@ impl Herder {
     }
 }
 
-fn sink(pairs: &[(OffsetMap, Option<OffsetMap>)]) -> Result<BTreeMap<TopicPartition, Option<i64>>> {
+fn parse_sink_offsets(
+    pairs: &[(OffsetMap, Option<OffsetMap>)],
+) -> Result<BTreeMap<TopicPartition, Option<i64>>> {
     let number = |json: &Json| json.as_i64().or_else(|| json.as_str()?.parse().ok());
-    let each = pairs.iter().map(|(partition, offset)| {
+    let offsets = pairs.iter().map(|(partition, offset)| {
         let wrong = || {
             let text = "The partition for a sink connector offset must contain the keys";
             Refusal::new(400, format!("{text} '{TOPIC}' and '{PARTITION}'"))
@@ -220,5 +232,5 @@ fn sink(pairs: &[(OffsetMap, Option<OffsetMap>)]) -> Result<BTreeMap<TopicPartit
         });
         Ok((TopicPartition::new(topic, index), offset.transpose()?))
     });
-    each.collect()
+    offsets.collect()
 }

@@ -23,7 +23,7 @@ impl Herder {
         Ok(json!({"owner": self.configs_now().owners.get(name).map(|owner| &owner.principal)}))
     }
 
-    /// Gives a connector to another user. It is paused if that user lacks a permission.
+    /// Gives a connector to another user. The connector is paused if that user lacks a permission.
     pub(crate) async fn set_owner(&self, name: &str, owner: &Owner) -> Result<Json> {
         let _turn = self.shared.writing.lock().await;
         let config = self.config(name)?;
@@ -41,7 +41,8 @@ impl Herder {
         checked.map_err(|denied| Refusal::new(403, providers.redactor(config)(&denied.to_string())))
     }
 
-    /// Whether a user may read a connector's settings and its input. Only those who may preview a source can read its input.
+    /// Returns whether a user may see a connector's error messages, which requires the right to read both its settings
+    /// and its input. For a source, only a user who may run a preview can read the input.
     pub(super) fn may_see_errors(&self, caller: &Caller, name: &str) -> bool {
         let (now, may_alter) = (self.configs_now(), caller.allows_on_cluster(Operation::Alter));
         let may_read = |topic: &str| caller.allows(Operation::Read, ResourceType::Topic, topic.trim());
@@ -63,7 +64,8 @@ impl Herder {
     }
 }
 
-/// The exception class stays, as does the reason for a pause, which has only names.
+/// Replaces the messages in a status. The exception class stays, as does the reason for a pause, which contains only
+/// names.
 fn hide(status: &mut Json) {
     if let Some(trace) = status["trace"].as_str().filter(|_| status["state"] != "PAUSED") {
         let is_class =

@@ -7,7 +7,7 @@ use crate::config::Properties;
 const KEY: &str = "ottla.defaults";
 
 impl Herder {
-    /// Adds the choice to a configuration that is about to be stored.
+    /// Adds `ottla.defaults` to a configuration that is about to be stored.
     pub(super) fn pin_defaults(&self, name: &str, config: &mut Properties) {
         // A standalone worker creates its connectors at each start, so it cannot tell which are new.
         if self.worker().originals().contains_key("config.storage.topic")
@@ -18,6 +18,8 @@ impl Herder {
     }
 }
 
+/// An existing connector keeps its stored choice. A new one gets Confluent's defaults if it has Confluent's license
+/// settings.
 fn pin(config: &mut Properties, stored: Option<&Properties>) {
     let is_license = |name: &String| name.starts_with("confluent.topic") || name == "confluent.license";
     let choice = match stored {
@@ -35,14 +37,15 @@ mod tests {
 
     #[test]
     fn only_a_new_connector_with_license_settings_gets_confluents_defaults() {
-        let one = |name: &str, value: &str| Properties::from([(name.to_owned(), value.to_owned())]);
-        let (licensed, pinned) = (one("confluent.topic.bootstrap.servers", "a:1"), one(KEY, "confluent"));
+        let property = |name: &str, value: &str| Properties::from([(name.to_owned(), value.to_owned())]);
+        let (licensed, pinned) =
+            (property("confluent.topic.bootstrap.servers", "a:1"), property(KEY, "confluent"));
         for (mut config, stored, expected) in [
             (licensed.clone(), None, Some("confluent")),
-            (one("topics", "t"), None, None),
+            (property("topics", "t"), None, None),
             (licensed.clone(), Some(&licensed), None),
-            (one("topics", "t"), Some(&pinned), Some("confluent")),
-            (one(KEY, "ottla"), Some(&pinned), Some("ottla")),
+            (property("topics", "t"), Some(&pinned), Some("confluent")),
+            (property(KEY, "ottla"), Some(&pinned), Some("ottla")),
         ] {
             pin(&mut config, stored);
             assert_eq!(config.get(KEY).map(String::as_str), expected, "{stored:?}");

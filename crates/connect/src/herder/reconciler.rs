@@ -15,23 +15,23 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{Asked, Assignment, Forward, Herder, Share};
+use super::{AssignedWork, Assignment, Forward, Herder, LeaderRequest};
 use crate::config::Properties;
 use crate::error::{Error, Result};
 use crate::plugin::Plugin;
 use crate::status::{State, Status, TaskId};
 use crate::store::{RestartRequest, Snapshot, Target};
 use crate::worker::{
-    ConnectorEvent, Flow, Listener, RunningConnector, RunningTask, TaskSetup, Wanted, start_connector,
-    start_task,
+    ConnectorEvent, Listener, RunningConnector, RunningTask, TargetState, TaskHealth, TaskSetup,
+    start_connector, start_task,
 };
 use permits::{Clearance, Permits};
 use task_history::TaskHistory;
 
 /// An event or request that does not come through the config store.
-pub(super) enum Order {
-    /// An event of a connector. The number identifies its instance, so that events of earlier instances are
-    /// ignored.
+pub(super) enum Message {
+    /// An event of a connector. The number identifies the connector's instance, so that events of earlier instances
+    /// are ignored.
     Connector(String, u64, ConnectorEvent),
     /// A connector ended.
     ConnectorEnded(String, u64, Result<()>),
@@ -39,8 +39,8 @@ pub(super) enum Order {
     TaskEnded(TaskId, u64, Result<()>),
     /// Restart a task, and reply once its previous instance has stopped and its status is updated.
     RestartTask(TaskId, oneshot::Sender<()>),
-    /// A task's status. It goes through this queue so that statuses are written in order.
-    Say(TaskId, u64, Status),
+    /// A task's new status. Statuses go through this queue so that they are written in order.
+    TaskStatus(TaskId, u64, Status),
     /// The warnings or findings of a task have changed.
     Warned(TaskId, u64),
     /// A task used a topic.
@@ -49,12 +49,14 @@ pub(super) enum Order {
 
 /// A connector or task that is running, or is stopped and may restart.
 struct Entry<T, C> {
-    /// The configuration that it was started with. A change requires a restart.
-    made_of: C,
+    /// The configuration that the instance was started with. A change requires a restart.
+    spec: C,
+    /// Identifies this instance among all that the worker has started.
     number: u64,
     phase: Phase<T>,
     /// Consecutive failures, reset after a long enough run.
     failures: u32,
+    /// When the instance was started.
     since: Instant,
 }
 
@@ -65,13 +67,15 @@ enum Phase<T> {
 }
 
 /// The backoff after the leader failed to write a connector's task configs.
-const WRITE_AGAIN: Duration = Duration::from_millis(500);
+const TASK_CONFIG_RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
+/// What a connector is started with: its configuration, its target state and its owner's clearance.
 type ConnectorSpec = (Properties, Target, Clearance);
-/// The configurations of the connector and of the task.
+/// What a task is started with: the connector's configuration, the task's configuration and the owner's clearance.
 type TaskSpec = (Properties, Properties, Clearance);
 
-struct Runner {
+/// The state of the reconciliation loop: everything that runs on this worker.
+struct Reconciler {
     herder: Herder,
     forward: Forward,
     connectors: BTreeMap<String, Entry<RunningConnector, ConnectorSpec>>,
@@ -80,20 +84,21 @@ struct Runner {
     /// The findings that remain of each task that has just been stopped, until its status is written.
     remaining: BTreeMap<TaskId, Vec<Finding>>,
     /// The connectors that have failed, until they generate task configs again.
-    failing: BTreeMap<String, Flow>,
+    failing: BTreeMap<String, TaskHealth>,
     connector_permits: Permits,
     task_permits: Permits,
     /// The last restart request that was applied, by connector.
     restarts: BTreeMap<String, u64>,
-    count: u64,
-    /// The latest unwritten status of each connector and task. They are written in one batch.
-    said: Said,
-    /// The last status that it has tried to write for each of its connectors and tasks.
-    told: Said,
+    /// The number of the instance that was started last.
+    last_instance: u64,
+    /// The latest unwritten status of each connector and task. These statuses are written in one batch.
+    pending_statuses: StatusBatch,
+    /// The last status that this worker has tried to write for each of its connectors and tasks.
+    written_statuses: StatusBatch,
 }
 
 #[derive(Default)]
-struct Said {
+struct StatusBatch {
     connectors: BTreeMap<String, Status>,
     tasks: BTreeMap<TaskId, Status>,
 }
@@ -102,7 +107,7 @@ struct Said {
 pub(super) async fn run(
     herder: Herder,
     forward: Forward,
-    mut orders: mpsc::UnboundedReceiver<Order>,
+    mut messages: mpsc::UnboundedReceiver<Message>,
     mut ended: watch::Receiver<bool>,
 ) {
     let mut configs = herder.shared.configs.watch();
@@ -110,7 +115,7 @@ pub(super) async fn run(
     // Ignore restart requests from before this worker started.
     let restarts =
         configs.borrow().restarts.iter().map(|(name, request)| (name.clone(), request.number)).collect();
-    let mut runner = Runner {
+    let mut reconciler = Reconciler {
         herder,
         forward,
         connectors: BTreeMap::new(),
@@ -121,37 +126,42 @@ pub(super) async fn run(
         connector_permits: Permits::default(),
         task_permits: Permits::default(),
         restarts,
-        count: 0,
-        said: Said::default(),
-        told: Said::default(),
+        last_instance: 0,
+        pending_statuses: StatusBatch::default(),
+        written_statuses: StatusBatch::default(),
     };
+
     loop {
-        let (now, mine) = (configs.borrow_and_update().clone(), assignment.borrow_and_update().clone());
-        runner.reconcile(&now, &mine).await;
-        runner.herder.shared.done.send_replace(mine);
-        let again = runner.next_start();
+        let snapshot = configs.borrow_and_update().clone();
+        let assigned = assignment.borrow_and_update().clone();
+        reconciler.reconcile(&snapshot, &assigned).await;
+        reconciler.herder.shared.done.send_replace(assigned);
+
+        let next_start = reconciler.next_start();
         tokio::select! {
-            Some(order) = orders.recv() => {
-                runner.carry_out(order).await;
-                while let Ok(order) = orders.try_recv() {
-                    runner.carry_out(order).await;
+            Some(message) = messages.recv() => {
+                reconciler.handle(message).await;
+                while let Ok(message) = messages.try_recv() {
+                    reconciler.handle(message).await;
                 }
-                runner.tell().await;
+                reconciler.write_statuses().await;
             }
             Ok(()) = configs.changed() => {}
             Ok(()) = assignment.changed() => {}
-            () = runner.herder.owners().refreshed() => {}
-            () = runner.status_overwritten() => {}
-            () = tokio::time::sleep_until(again) => {}
+            () = reconciler.herder.owners().refreshed() => {}
+            () = reconciler.status_overwritten() => {}
+            () = tokio::time::sleep_until(next_start) => {}
             () = async { drop(ended.wait_for(|ended| *ended).await) } => break,
         }
     }
-    runner
-        .reconcile(&Snapshot::default(), &Assignment { share: Share::Nothing, ..Assignment::default() })
+
+    // Reconciling with an empty state stops all connectors and tasks.
+    reconciler
+        .reconcile(&Snapshot::default(), &Assignment { work: AssignedWork::Nothing, ..Assignment::default() })
         .await;
 }
 
-impl Share {
+impl AssignedWork {
     fn has_connector(&self, name: &str) -> bool {
         match self {
             Self::Nothing => false,
@@ -169,65 +179,81 @@ impl Share {
     }
 }
 
-impl Runner {
+impl Reconciler {
     /// Stops what is unassigned or has a changed configuration, and starts what is missing.
-    async fn reconcile(&mut self, now: &Snapshot, mine: &Assignment) {
-        self.restart(now, mine).await;
-        let (connectors, tasks) =
-            (self.assigned_connectors(now, mine).await, self.assigned_tasks(now, mine).await);
-        let gone = self.tasks.iter().filter(|(id, entry)| tasks.get(id) != Some(&entry.made_of));
+    async fn reconcile(&mut self, snapshot: &Snapshot, assigned: &Assignment) {
+        self.restart(snapshot, assigned).await;
+        let connectors = self.assigned_connectors(snapshot, assigned).await;
+        let tasks = self.assigned_tasks(snapshot, assigned).await;
+
+        // Tasks stop before their connectors, and everything stops before anything starts.
+        let gone = self.tasks.iter().filter(|(id, entry)| tasks.get(id) != Some(&entry.spec));
         let gone = Vec::from_iter(gone.map(|(id, _)| id.clone()));
         // A restart on request and a new configuration end the warnings about data. A move to another worker does not.
         let moving = gone.iter().filter(|id| !tasks.contains_key(id));
         let remaining = Vec::from_iter(moving.map(|id| (id.clone(), self.warnings_about_data(id))));
         self.end_tasks(gone).await;
         self.remaining.extend(remaining);
-        let gone =
-            self.connectors.iter().filter(|(name, entry)| connectors.get(*name) != Some(&entry.made_of));
+
+        let gone = self.connectors.iter().filter(|(name, entry)| connectors.get(*name) != Some(&entry.spec));
         let gone = gone.map(|(name, _)| name.clone()).collect();
         self.end_connectors(gone).await;
-        self.forget(now, mine).await;
-        for (name, made_of) in connectors {
-            self.start_connector(name, made_of);
+        self.delete_stale_statuses(snapshot, assigned).await;
+
+        for (name, spec) in connectors {
+            self.start_connector(name, spec);
         }
-        for (id, made_of) in tasks {
-            let wanted =
-                if now.target(&id.connector) == Target::Started { Wanted::Run } else { Wanted::Pause };
-            self.start_task(id, made_of, wanted, mine.generation);
+        for (id, spec) in tasks {
+            let wanted = if snapshot.target(&id.connector) == Target::Started {
+                TargetState::Run
+            } else {
+                TargetState::Pause
+            };
+            self.start_task(id, spec, wanted, assigned.generation);
         }
+
         self.repeat_overwritten();
         // Write statuses now: once this returns, revoked work may start elsewhere, and that status must come
         // last.
-        self.tell().await;
+        self.write_statuses().await;
     }
 
     async fn assigned_connectors(
         &mut self,
-        now: &Snapshot,
-        mine: &Assignment,
+        snapshot: &Snapshot,
+        assigned: &Assignment,
     ) -> BTreeMap<String, ConnectorSpec> {
         let configs: BTreeMap<_, _> =
-            now.connectors.iter().filter(|(name, _)| mine.share.has_connector(name)).collect();
-        let mut clearances = self.connector_permits.update(&self.herder, configs.clone(), &now.owners).await;
+            snapshot.connectors.iter().filter(|(name, _)| assigned.work.has_connector(name)).collect();
+        let mut clearances =
+            self.connector_permits.update(&self.herder, configs.clone(), &snapshot.owners).await;
         let spec = |(name, config): (&String, &Properties)| {
-            (name.clone(), (config.clone(), now.target(name), clearances.remove(name).unwrap_or_default()))
+            (
+                name.clone(),
+                (config.clone(), snapshot.target(name), clearances.remove(name).unwrap_or_default()),
+            )
         };
         configs.into_iter().map(spec).collect()
     }
 
-    async fn assigned_tasks(&mut self, now: &Snapshot, mine: &Assignment) -> BTreeMap<TaskId, TaskSpec> {
+    async fn assigned_tasks(
+        &mut self,
+        snapshot: &Snapshot,
+        assigned: &Assignment,
+    ) -> BTreeMap<TaskId, TaskSpec> {
         let (none, mut tasks, mut configs) = (Properties::new(), BTreeMap::new(), BTreeMap::new());
-        for name in now.connectors.keys().filter(|name| now.target(name) != Target::Stopped) {
-            let applied = now.applied.get(name).unwrap_or(&none);
-            for (number, task) in now.tasks_of(name).iter().enumerate() {
+        for name in snapshot.connectors.keys().filter(|name| snapshot.target(name) != Target::Stopped) {
+            let applied = snapshot.applied.get(name).unwrap_or(&none);
+            for (number, task) in snapshot.tasks_of(name).iter().enumerate() {
                 let id = TaskId::new(name.clone(), number);
-                if mine.share.has_task(&id) {
+                if assigned.work.has_task(&id) {
                     tasks.insert(id, (applied.clone(), task.clone(), Clearance::default()));
                     configs.insert(name, applied);
                 }
             }
         }
-        let clearances = self.task_permits.update(&self.herder, configs, &now.applied_owners).await;
+
+        let clearances = self.task_permits.update(&self.herder, configs, &snapshot.applied_owners).await;
         for (id, (.., clearance)) in &mut tasks {
             *clearance = clearances.get(&id.connector).cloned().unwrap_or_default();
         }
@@ -235,19 +261,20 @@ impl Runner {
     }
 
     /// Applies the restart requests in the config store.
-    async fn restart(&mut self, now: &Snapshot, mine: &Assignment) {
-        for (name, request) in &now.restarts {
+    async fn restart(&mut self, snapshot: &Snapshot, assigned: &Assignment) {
+        for (name, request) in &snapshot.restarts {
             let done = self.restarts.insert(name.clone(), request.number).unwrap_or(0);
             if done >= request.number {
                 continue;
             }
             let RestartRequest { include_tasks, only_failed, .. } = *request;
             let due = |down: bool| down || !only_failed;
-            if mine.share.has_connector(name)
+            if assigned.work.has_connector(name)
                 && self.connectors.get(name).is_some_and(|entry| due(entry.is_down()))
             {
                 self.end_connectors(vec![name.clone()]).await;
             }
+
             if include_tasks {
                 let tasks =
                     self.tasks.iter().filter(|(id, entry)| id.connector == *name && due(entry.is_down()));
@@ -256,7 +283,8 @@ impl Runner {
                 self.task_permits.forget_if_denied(name);
             }
         }
-        self.restarts.retain(|name, _| now.restarts.contains_key(name));
+
+        self.restarts.retain(|name, _| snapshot.restarts.contains_key(name));
     }
 
     /// Stops tasks concurrently, and waits for up to `task.shutdown.graceful.timeout.ms`.
@@ -264,12 +292,15 @@ impl Runner {
         let graceful = self.herder.shared.worker.values().millis("task.shutdown.graceful.timeout.ms");
         let deadline = Instant::now() + graceful;
         service_runtime::suspension::resume(|work| ids.iter().any(|id| id.connector == work));
+
+        // All tasks are asked to stop before the first is awaited, so that they stop concurrently.
         let ending: Vec<_> = ids.into_iter().filter_map(|id| Some((self.tasks.remove(&id)?, id))).collect();
         for (entry, _) in &ending {
             if let Phase::Up(task, _) = &entry.phase {
-                task.want(Wanted::End);
+                task.want(TargetState::Stop);
             }
         }
+
         for (entry, id) in ending {
             self.histories.remove(&id);
             self.remaining.insert(id.clone(), Vec::new());
@@ -277,10 +308,10 @@ impl Runner {
             if let Phase::Up(_, mut ended) = entry.phase {
                 if tokio::time::timeout_at(deadline, &mut ended).await.is_err() {
                     tracing::warn!(task = %id, "the task did not stop in time and is abandoned");
-                    // An abandoned task's thread writes nothing more.
+                    // Aborting marks the task's thread as abandoned, after which it writes nothing more.
                     ended.abort();
                 }
-                self.say_task(&id, State::Unassigned, None);
+                self.queue_task_status(&id, State::Unassigned, None);
             }
         }
     }
@@ -290,6 +321,7 @@ impl Runner {
         let graceful = self.herder.shared.worker.values().millis("task.shutdown.graceful.timeout.ms");
         let deadline = Instant::now() + graceful;
         service_runtime::suspension::resume(|work| names.iter().any(|name| name == work));
+
         let mut ending = Vec::new();
         for name in names {
             self.failing.remove(&name);
@@ -298,27 +330,28 @@ impl Runner {
                 ending.push((name, ended));
             }
         }
+
         for (name, mut ended) in ending {
             if tokio::time::timeout_at(deadline, &mut ended).await.is_err() {
                 tracing::warn!(connector = name, "the connector did not stop in time and is abandoned");
                 ended.abort();
             }
-            self.say_connector(&name, State::Unassigned, None);
+            self.queue_connector_status(&name, State::Unassigned, None);
         }
     }
 
     /// Deletes the statuses of connectors and tasks that no longer exist. Only the leader does this.
-    async fn forget(&mut self, now: &Snapshot, mine: &Assignment) {
-        if mine.leader.is_some() || mine.share == Share::Nothing {
+    async fn delete_stale_statuses(&mut self, snapshot: &Snapshot, assigned: &Assignment) {
+        if assigned.leader.is_some() || assigned.work == AssignedWork::Nothing {
             return;
         }
         let statuses = &self.herder.shared.statuses;
         for name in statuses.connectors() {
-            let forgotten = if !now.connectors.contains_key(&name) {
+            let forgotten = if !snapshot.connectors.contains_key(&name) {
                 statuses.forget(&name).await
             } else {
-                let count = now.tasks_of(&name).len();
-                let gone = statuses.tasks(&name).into_keys().filter(|task| *task >= count);
+                let task_count = snapshot.tasks_of(&name).len();
+                let gone = statuses.tasks(&name).into_keys().filter(|task| *task >= task_count);
                 let gone: BTreeMap<_, _> = gone.map(|task| (TaskId::new(name.clone(), task), None)).collect();
                 if gone.is_empty() { Ok(()) } else { statuses.set(BTreeMap::new(), gone).await }
             };
@@ -328,101 +361,114 @@ impl Runner {
         }
     }
 
+    /// Returns the time of the next scheduled restart, or a distant time if there is none.
     fn next_start(&self) -> Instant {
-        let connectors = self.connectors.values().map(Entry::again);
-        let starts = connectors.chain(self.tasks.values().map(Entry::again)).flatten();
+        let connectors = self.connectors.values().map(Entry::restart_at);
+        let starts = connectors.chain(self.tasks.values().map(Entry::restart_at)).flatten();
         starts.min().unwrap_or_else(|| Instant::now() + Duration::from_secs(3600))
     }
 
-    fn start_connector(&mut self, name: String, made_of: ConnectorSpec) {
+    /// Starts a connector, unless it is running or its restart is not due.
+    fn start_connector(&mut self, name: String, spec: ConnectorSpec) {
         let (failures, since) = match self.connectors.get(&name) {
             Some(entry) if !entry.is_due() => return,
             Some(entry) => (entry.failures, entry.since),
             None => (0, Instant::now()),
         };
-        self.count += 1;
-        let number = self.count;
-        let (config, target, Clearance { denial, .. }) = made_of.clone();
-        let down = |phase| Entry { made_of: made_of.clone(), number, phase, failures, since };
+
+        self.last_instance += 1;
+        let number = self.last_instance;
+        let (config, target, Clearance { denial, .. }) = spec.clone();
+        let entry_in = |phase| Entry { spec: spec.clone(), number, phase, failures, since };
         if target != Target::Started || denial.is_some() {
             let state = if target == Target::Stopped { State::Stopped } else { State::Paused };
-            self.connectors.insert(name.clone(), down(Phase::Down(None)));
-            self.say_connector(&name, state, denial.filter(|_| state == State::Paused));
+            self.connectors.insert(name.clone(), entry_in(Phase::Down(None)));
+            self.queue_connector_status(&name, state, denial.filter(|_| state == State::Paused));
             return;
         }
+
         let herder = &self.herder.shared;
         let prepared = plugin_of(herder.plugins, &config)
             .and_then(|plugin| Ok((plugin, herder.providers.resolve(&config)?)));
         let (plugin, resolved) = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
-                self.connectors.insert(name.clone(), down(Phase::Down(None)));
-                let _ = herder.orders.send(Order::ConnectorEnded(name, number, Err(error)));
+                self.connectors.insert(name.clone(), entry_in(Phase::Down(None)));
+                let _ = herder.messages.send(Message::ConnectorEnded(name, number, Err(error)));
                 return;
             }
         };
-        let (orders, own) = (herder.orders.clone(), name.clone());
-        let tell = move |event| drop(orders.send(Order::Connector(own.clone(), number, event)));
+
+        let (messages, connector) = (herder.messages.clone(), name.clone());
+        let on_event = move |event| drop(messages.send(Message::Connector(connector.clone(), number, event)));
         let resolved = self.herder.with_release(&name, resolved);
-        let (running, ended) = start_connector(&name, plugin, resolved, herder.offsets.clone(), tell);
-        let (orders, own) = (herder.orders.clone(), name.clone());
+        let (running, ended) = start_connector(&name, plugin, resolved, herder.offsets.clone(), on_event);
+        let (messages, connector) = (herder.messages.clone(), name.clone());
         let ended = tokio::spawn(async move {
             let result = ended.await;
-            let _ = orders.send(Order::ConnectorEnded(own, number, result));
+            let _ = messages.send(Message::ConnectorEnded(connector, number, result));
         });
-        if let Some(flow) = self.failing.get(&name) {
-            flow.start(now_ms());
+
+        if let Some(health) = self.failing.get(&name) {
+            health.start(now_ms());
         }
-        let entry = Entry { since: Instant::now(), ..down(Phase::Up(running, ended)) };
+        let entry = Entry { since: Instant::now(), ..entry_in(Phase::Up(running, ended)) };
         self.connectors.insert(name.clone(), entry);
         if self.herder.shared.statuses.connector(&name).is_some() {
-            self.say_connector(&name, State::Restarting, None);
+            self.queue_connector_status(&name, State::Restarting, None);
         }
     }
 
-    fn start_task(&mut self, id: TaskId, made_of: TaskSpec, wanted: Wanted, generation: i32) {
+    /// Starts a task, unless its restart is not due. A task that is already running only gets its target state.
+    fn start_task(&mut self, id: TaskId, spec: TaskSpec, wanted: TargetState, generation: i32) {
         let failures = match self.tasks.get(&id) {
             Some(Entry { phase: Phase::Up(task, _), .. }) => return task.want(wanted),
             Some(entry) if !entry.is_due() => return,
             Some(entry) => entry.failures,
             None => 0,
         };
-        self.count += 1;
-        let number = self.count;
+
+        self.last_instance += 1;
+        let number = self.last_instance;
         let since = Instant::now();
-        if let Some(denial) = made_of.2.denial.clone() {
+        if let Some(denial) = spec.2.denial.clone() {
             tracing::warn!(task = %id, "the task is {}", denial.trim_end());
-            self.say_task(&id, State::Paused, Some(denial));
-            self.tasks.insert(id, Entry { made_of, number, phase: Phase::Down(None), failures, since });
+            self.queue_task_status(&id, State::Paused, Some(denial));
+            self.tasks.insert(id, Entry { spec, number, phase: Phase::Down(None), failures, since });
             return;
         }
+
         let herder = &self.herder.shared;
-        let prepared = plugin_of(herder.plugins, &made_of.0).and_then(|plugin| {
-            Ok((plugin, herder.providers.resolve(&made_of.0)?, herder.providers.resolve(&made_of.1)?))
+        let prepared = plugin_of(herder.plugins, &spec.0).and_then(|plugin| {
+            Ok((plugin, herder.providers.resolve(&spec.0)?, herder.providers.resolve(&spec.1)?))
         });
         let (plugin, connector, task) = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
-                let entry = Entry { made_of, number, phase: Phase::Down(None), failures, since };
+                let entry = Entry { spec, number, phase: Phase::Down(None), failures, since };
                 self.tasks.insert(id.clone(), entry);
-                let _ = herder.orders.send(Order::TaskEnded(id, number, Err(error)));
+                let _ = herder.messages.send(Message::TaskEnded(id, number, Err(error)));
                 return;
             }
         };
-        let configs = (made_of.0.clone(), made_of.1.clone());
+
+        let configs = (spec.0.clone(), spec.1.clone());
         let fence = self.herder.fence_of(&self.forward, &id, &configs).filter(|_| plugin.is_source());
-        let listener = Voice { herder: self.herder.clone(), number, plugin, generation };
+        let listener = TaskListener { herder: self.herder.clone(), number, plugin, generation };
         let connector = self.herder.with_release(&id.connector, connector);
+
+        // The history outlasts automatic restarts. A new one takes over the warnings from the task's last status.
         let new_history = || {
             let earlier = self.remaining.remove(&id).unwrap_or_else(|| herder.statuses.remarks(&id).findings);
             let history = TaskHistory::new(&id.connector, &connector);
-            history.warnings.flow.inherit(earlier);
+            history.warnings.health.inherit(earlier);
             history
         };
         let history = self.histories.entry(id.clone()).or_insert_with(new_history).clone();
         if failures > 1 {
             history.warnings.count_restart();
         }
+
         let setup = TaskSetup {
             id: id.clone(),
             plugin,
@@ -435,101 +481,113 @@ impl Runner {
             permit: self.task_permits.of(&id.connector),
             listener: Arc::new(listener),
             warnings: history.warnings.clone(),
-            flow: history.warnings.flow.clone(),
+            health: history.warnings.health.clone(),
         };
+
         let at_start = history.remarks(&str::to_owned);
         let (running, ended) = start_task(setup, wanted);
-        let (orders, own) = (herder.orders.clone(), id.clone());
+        let (messages, task_id) = (herder.messages.clone(), id.clone());
         let ended = tokio::spawn(async move {
-            let publish = || drop(orders.send(Order::Warned(own.clone(), number)));
+            let publish = || drop(messages.send(Message::Warned(task_id.clone(), number)));
             let result = tokio::select! {
                 result = ended => result,
                 never = history.watch(at_start, publish) => match never {},
             };
-            let _ = orders.send(Order::TaskEnded(own, number, result));
+            let _ = messages.send(Message::TaskEnded(task_id, number, result));
         });
+
         if herder.statuses.task(&id).is_some() {
             // Until the task runs, its status shows its new worker.
             let status = self.herder.status(&id.connector, State::Restarting, None, generation);
-            self.said.tasks.insert(id.clone(), status);
+            self.pending_statuses.tasks.insert(id.clone(), status);
         }
+
         let running = Arc::new(running);
         self.observed(|observed| drop(observed.insert(id.clone(), running.clone())));
-        self.tasks.insert(id, Entry { made_of, number, phase: Phase::Up(running, ended), failures, since });
+        self.tasks.insert(id, Entry { spec, number, phase: Phase::Up(running, ended), failures, since });
     }
 
     fn observed(&self, change: impl FnOnce(&mut BTreeMap<TaskId, Arc<RunningTask>>)) {
         change(&mut self.herder.shared.observed.lock());
     }
 
-    async fn carry_out(&mut self, order: Order) {
-        match order {
-            Order::Connector(name, number, event) => {
+    /// Handles one message. Messages from an instance that has since been replaced are ignored.
+    async fn handle(&mut self, message: Message) {
+        match message {
+            Message::Connector(name, number, event) => {
                 let Some(entry) = self.connectors.get(&name).filter(|entry| entry.number == number) else {
                     return;
                 };
                 let is_running = !entry.is_down();
                 let error = match event {
-                    ConnectorEvent::Started => return self.say_connector(&name, State::Running, None),
-                    ConnectorEvent::TaskConfigs(tasks) => self.split(name.clone(), number, tasks).await.err(),
+                    ConnectorEvent::Started => {
+                        return self.queue_connector_status(&name, State::Running, None);
+                    }
+                    ConnectorEvent::TaskConfigs(tasks) => {
+                        self.store_task_configs(name.clone(), number, tasks).await.err()
+                    }
                     ConnectorEvent::Retrying(error) => Some(error),
                 };
                 if is_running {
-                    self.say_retrying(&name, error);
+                    self.queue_retry_trace(&name, error);
                 }
             }
-            Order::ConnectorEnded(name, number, result) => {
+            Message::ConnectorEnded(name, number, result) => {
                 let Some(entry) = self.connectors.get_mut(&name).filter(|entry| entry.number == number)
                 else {
                     return;
                 };
-                let flow = self.failing.entry(name.clone()).or_default();
-                if let Some(trace) = entry.failed(result, &entry.made_of.0.clone(), flow) {
-                    let trace = self.herder.shared.providers.redactor(&entry.made_of.0)(&trace);
+                let health = self.failing.entry(name.clone()).or_default();
+                if let Some(trace) = entry.failed(result, &entry.spec.0.clone(), health) {
+                    let trace = self.herder.shared.providers.redactor(&entry.spec.0)(&trace);
                     tracing::error!(connector = name, "the connector failed: {trace}");
-                    self.say_connector(&name, State::Failed, Some(trace));
+                    self.queue_connector_status(&name, State::Failed, Some(trace));
                 }
             }
-            Order::TaskEnded(id, number, result) => {
+            Message::TaskEnded(id, number, result) => {
                 let Some(entry) = self.tasks.get_mut(&id).filter(|entry| entry.number == number) else {
                     return;
                 };
-                let flow =
-                    self.histories.get(&id).map(|history| history.warnings.flow.clone()).unwrap_or_default();
+                let health = self
+                    .histories
+                    .get(&id)
+                    .map(|history| history.warnings.health.clone())
+                    .unwrap_or_default();
                 if self.task_permits.of(&id.connector).denial().is_some() {
-                    // It has not failed: the next pass shows it as paused.
+                    // The task ended because its owner lost a permission. That is no failure: the next pass shows the
+                    // task as paused.
                     self.tasks.remove(&id);
                     self.histories.remove(&id);
                     self.observed(|observed| drop(observed.remove(&id)));
-                } else if let Some(trace) = entry.failed(result, &entry.made_of.0.clone(), &flow) {
-                    let trace = self.herder.shared.providers.redactor(&entry.made_of.0)(&trace);
+                } else if let Some(trace) = entry.failed(result, &entry.spec.0.clone(), &health) {
+                    let trace = self.herder.shared.providers.redactor(&entry.spec.0)(&trace);
                     tracing::error!(task = %id, "the task failed: {trace}");
                     self.observed(|observed| drop(observed.remove(&id)));
-                    self.say_task(&id, State::Failed, Some(trace));
+                    self.queue_task_status(&id, State::Failed, Some(trace));
                 }
             }
-            Order::RestartTask(id, done) => {
+            Message::RestartTask(id, done) => {
                 if self.tasks.contains_key(&id) {
                     self.end_tasks(vec![id.clone()]).await;
-                    // The task stays on this worker.
-                    self.say_task(&id, State::Restarting, None);
-                    self.tell().await;
+                    // The status is RESTARTING instead of UNASSIGNED, because the task stays on this worker.
+                    self.queue_task_status(&id, State::Restarting, None);
+                    self.write_statuses().await;
                 }
                 let _ = done.send(());
             }
-            Order::Say(id, number, status) => {
+            Message::TaskStatus(id, number, status) => {
                 if self.tasks.get(&id).is_some_and(|entry| entry.number == number) {
-                    self.said.tasks.insert(id, status);
+                    self.pending_statuses.tasks.insert(id, status);
                 }
             }
-            Order::Warned(id, number) => {
+            Message::Warned(id, number) => {
                 if self.tasks.get(&id).is_some_and(|entry| entry.number == number)
-                    && let Some(status) = self.told.tasks.get(&id).cloned()
+                    && let Some(status) = self.written_statuses.tasks.get(&id).cloned()
                 {
-                    self.said.tasks.entry(id).or_insert(status);
+                    self.pending_statuses.tasks.entry(id).or_insert(status);
                 }
             }
-            Order::Topic(id, topic) => {
+            Message::Topic(id, topic) => {
                 if let Err(error) = self.herder.shared.statuses.add_topic(&id, &topic, now_ms()).await {
                     tracing::warn!(task = %id, %error, "cannot record {topic} as an active topic");
                 }
@@ -537,30 +595,35 @@ impl Runner {
         }
     }
 
-    /// Has the leader write a connector's task configs, if they differ from the stored ones.
-    async fn split(&self, name: String, number: u64, tasks: Vec<Properties>) -> Result<()> {
+    /// Asks the leader to write a connector's task configs, if they differ from the stored ones. A failed write is
+    /// retried later.
+    async fn store_task_configs(&self, name: String, number: u64, tasks: Vec<Properties>) -> Result<()> {
         let herder = &self.herder.shared;
         let now = herder.configs.now();
         let Some(config) = now.connectors.get(&name) else { return Ok(()) };
         let Ok(plugin) = plugin_of(herder.plugins, config) else { return Ok(()) };
-        let asked = tasks.clone();
+
+        let generated = tasks.clone();
         let tasks: Vec<_> =
-            tasks.into_iter().map(|task| complete(task, config, &plugin, &self.herder)).collect();
+            tasks.into_iter().map(|task| complete_task_config(task, config, &plugin, &self.herder)).collect();
         if now.applied.get(&name) == Some(config) && now.tasks_of(&name) == tasks {
             return Ok(());
         }
+
         let leader = herder.assignment.borrow().leader.clone();
         let written = match leader {
             None => {
                 self.herder.put_tasks(&name, tasks).await.map_err(|refusal| Error::retriable(refusal.message))
             }
-            Some(leader) => (self.forward)(leader, name.clone(), Asked::Tasks(tasks)).await,
+            Some(leader) => (self.forward)(leader, name.clone(), LeaderRequest::Tasks(tasks)).await,
         };
+
         if written.is_err() {
-            let orders = herder.orders.clone();
+            let messages = herder.messages.clone();
             tokio::spawn(async move {
-                tokio::time::sleep(WRITE_AGAIN).await;
-                let _ = orders.send(Order::Connector(name, number, ConnectorEvent::TaskConfigs(asked)));
+                tokio::time::sleep(TASK_CONFIG_RETRY_BACKOFF).await;
+                let _ =
+                    messages.send(Message::Connector(name, number, ConnectorEvent::TaskConfigs(generated)));
             });
         }
         written.map_err(|error| error.within("cannot write the task configs"))
@@ -576,7 +639,12 @@ fn plugin_of(plugins: &[Plugin], config: &Properties) -> Result<Plugin> {
 
 /// Completes a task config as Kafka Connect stores it: with its class and topics, and with unresolved secret
 /// references.
-fn complete(mut task: Properties, connector: &Properties, plugin: &Plugin, herder: &Herder) -> Properties {
+fn complete_task_config(
+    mut task: Properties,
+    connector: &Properties,
+    plugin: &Plugin,
+    herder: &Herder,
+) -> Properties {
     let class = plugin.class.strip_suffix("Connector").unwrap_or(plugin.class);
     task.insert("task.class".to_owned(), format!("{class}Task"));
     // A task gets the release from its connector, so an upgrade leaves the stored task configs as they are.
@@ -586,10 +654,11 @@ fn complete(mut task: Properties, connector: &Properties, plugin: &Plugin, herde
             task.insert(key.to_owned(), value.clone());
         }
     }
+
     let secret = connector.iter().filter(|(_, value)| value.contains("${"));
     for (key, value) in secret {
-        let one = Properties::from([(key.clone(), value.clone())]);
-        let resolved = herder.shared.providers.resolve(&one).unwrap_or_default();
+        let property = Properties::from([(key.clone(), value.clone())]);
+        let resolved = herder.shared.providers.resolve(&property).unwrap_or_default();
         if task.contains_key(key) && task.get(key) == resolved.get(key) {
             task.insert(key.clone(), value.clone());
         }
@@ -611,15 +680,15 @@ impl Herder {
     }
 }
 
-/// Passes a task's status updates to the runner, which writes them to the status store.
-struct Voice {
+/// Passes a task's status updates to the reconciler, which writes them to the status store.
+struct TaskListener {
     herder: Herder,
     number: u64,
     plugin: Plugin,
     generation: i32,
 }
 
-impl Listener for Voice {
+impl Listener for TaskListener {
     fn has_topic(&self, task: &TaskId, topic: &str) -> bool {
         self.herder.shared.statuses.topics(&task.connector).iter().any(|used| used == topic)
     }
@@ -646,12 +715,12 @@ impl Listener for Voice {
         });
         let version = Some(self.plugin.version.to_owned());
         let status = Status { state, trace, worker_id, generation: self.generation, version };
-        let _ = self.herder.shared.orders.send(Order::Say(task.clone(), self.number, status));
+        let _ = self.herder.shared.messages.send(Message::TaskStatus(task.clone(), self.number, status));
     }
 
     fn topic(&self, task: &TaskId, topic: &str) {
         if self.herder.shared.worker.values().boolean("topic.tracking.enable") {
-            let _ = self.herder.shared.orders.send(Order::Topic(task.clone(), topic.to_owned()));
+            let _ = self.herder.shared.messages.send(Message::Topic(task.clone(), topic.to_owned()));
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Finds the [`Release`] that created a connector.
 //!
-//! The config store has it beside the connector's properties. A standalone worker creates its connectors again at each start, so it
-//! also marks the new ones in its offsets file: `["ottla.release", {"connector": N}]` → `{"release": "1.1"}`.
+//! The config store has the release beside the connector's properties. A standalone worker creates its connectors
+//! again at each start, so it also marks the new ones in its offsets file: `["ottla.release", {"connector": N}]` →
+//! `{"release": "1.1"}`.
 
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ impl Herder {
         })
     }
 
-    /// A connector without a mark is new unless it has offsets.
+    /// Returns the release of a standalone worker's connector, and marks the connector if it is new. A connector
+    /// without a mark is new unless it has offsets.
     async fn standalone_release(&self, name: &str, config: &Properties) -> Result<Release, Refusal> {
         let store = &self.shared.offsets;
         let key = OffsetMap::from_iter([("connector".to_owned(), name.into())]);
@@ -54,6 +56,7 @@ impl Herder {
         if self.has_offsets(name, config).await? {
             return Ok(Release::V1_0);
         }
+
         let mark = OffsetMap::from_iter([("release".to_owned(), Release::CURRENT.to_string().into())]);
         store.store(KEY, vec![(key.into(), Some(mark))]).await?;
         Ok(Release::CURRENT)

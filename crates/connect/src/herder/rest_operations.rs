@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde_json::{Value as Json, json};
 use tokio::sync::oneshot;
 
-use super::reconciler::Order;
-use super::{Herder, Share};
+use super::reconciler::Message;
+use super::{AssignedWork, Herder};
 use crate::config::Properties;
 use crate::error::{Error, ErrorKind};
 use crate::owners::Owner;
@@ -162,7 +162,7 @@ impl Herder {
         config: Properties,
         initial: Option<Target>,
     ) -> Result<Json> {
-        let mut config = self.checked(owner, name, config).await?;
+        let mut config = self.validated(owner, name, config).await?;
         let release = self.release_to_store(name, &config).await;
         let _turn = self.shared.writing.lock().await;
         self.pin_defaults(name, &mut config);
@@ -181,14 +181,15 @@ impl Herder {
         self.put_config_as(None, name, config).await
     }
 
-    /// Without an `owner`, an existing connector keeps its own.
+    /// Like [`Self::put_config`], with the connector's new owner. Without an `owner`, an existing connector keeps the
+    /// owner that it has.
     pub(crate) async fn put_config_as(
         &self,
         owner: Option<&Owner>,
         name: &str,
         config: Properties,
     ) -> Result<(bool, Json)> {
-        let mut config = self.checked(owner, name, config).await?;
+        let mut config = self.validated(owner, name, config).await?;
         let release = self.release_to_store(name, &config).await;
         let _turn = self.shared.writing.lock().await;
         self.pin_defaults(name, &mut config);
@@ -230,15 +231,21 @@ impl Herder {
     }
 
     /// Validates a configuration and its owner's permissions, and returns it with `name` set.
-    async fn checked(&self, owner: Option<&Owner>, name: &str, mut config: Properties) -> Result<Properties> {
-        if config.get("name").is_some_and(|own| own != name) {
-            let own = &config["name"];
+    async fn validated(
+        &self,
+        owner: Option<&Owner>,
+        name: &str,
+        mut config: Properties,
+    ) -> Result<Properties> {
+        if config.get("name").is_some_and(|given_name| given_name != name) {
+            let given_name = &config["name"];
             let text = format!(
-                "Connector name configuration ({own}) doesn't match connector name in the URL ({name})"
+                "Connector name configuration ({given_name}) doesn't match connector name in the URL ({name})"
             );
             return Err(Refusal::new(400, text));
         }
         config.insert("name".to_owned(), name.to_owned());
+
         let validation = self.validate(&self.with_release(name, config.clone())).await?;
         let count: usize = validation.configs.iter().map(|info| info.errors.len()).sum();
         if count == 0 {
@@ -247,6 +254,7 @@ impl Herder {
             }
             return Ok(config);
         }
+
         let errors = validation.configs.iter().flat_map(|info| &info.errors);
         let errors: String = errors.map(|error| format!("\n{error}")).collect();
         Err(Refusal::new(
@@ -267,17 +275,18 @@ impl Herder {
         let is_capture = has_table_topics(&self.config(name)?);
         let topics = if is_capture { self.shared.statuses.topics(name) } else { Vec::new() };
         self.shared.configs.write([Change::Deleted(name.to_owned())]).await?;
-        let left =
+
+        let abandoned =
             Vec::from_iter(topics.into_iter().filter(|topic| !self.is_table_topic(topic)).map(Arc::from));
-        if !left.is_empty()
-            && let Err(error) = Box::pin(end_capture(self.worker(), name, &left)).await
+        if !abandoned.is_empty()
+            && let Err(error) = Box::pin(end_capture(self.worker(), name, &abandoned)).await
         {
             tracing::warn!(connector = name, %error, "SQL cannot tell that its tables are no longer captured");
         }
         Ok(())
     }
 
-    /// Whether a connector keeps a table in the topic.
+    /// Returns whether some connector captures a table into this topic.
     pub(super) fn is_table_topic(&self, topic: &str) -> bool {
         let writes = |(name, config): (&String, &Properties)| {
             has_table_topics(config) && self.shared.statuses.topics(name).iter().any(|used| used == topic)
@@ -292,7 +301,7 @@ impl Herder {
     pub(crate) async fn set_target(&self, name: &str, target: Target) -> Result<()> {
         let _turn = self.shared.writing.lock().await;
         self.config(name).map_err(|_| Refusal::new(404, format!("Unknown connector {name}")))?;
-        // Stopping deletes the task configs. They are generated again on resume.
+        // Stopping deletes the task configs. The connector generates them again when it resumes.
         let tasks = (target == Target::Stopped).then(|| Change::Tasks(name.to_owned(), Vec::new()));
         let changes = tasks.into_iter().chain([Change::Target(name.to_owned(), target)]);
         Ok(self.shared.configs.write(changes).await?)
@@ -327,12 +336,14 @@ impl Herder {
         if !self.now().connectors.contains_key(name) {
             return Err(Refusal::new(404, format!("Unknown connector: {name}")));
         }
+
         let mut status = self.status_of(name)?;
         let request = RestartRequest { number: 0, include_tasks, only_failed };
         self.shared.configs.write([Change::Restart(name.to_owned(), request)]).await?;
         if !include_tasks && !only_failed {
             return Ok(None);
         }
+
         let restarting = |part: &mut Json| {
             if !only_failed || part["state"] == "FAILED" {
                 part["state"] = "RESTARTING".into();
@@ -363,15 +374,17 @@ impl Herder {
         if id.task >= now.tasks_of(&id.connector).len() {
             return Err(Refusal::new(404, format!("Unknown task: {id}")));
         }
-        let mine = match &self.assignment().share {
-            Share::Nothing => false,
-            Share::Everything => true,
-            Share::Of { tasks, .. } => tasks.contains(id),
+
+        let is_assigned_here = match &self.assignment().work {
+            AssignedWork::Nothing => false,
+            AssignedWork::Everything => true,
+            AssignedWork::Of { tasks, .. } => tasks.contains(id),
         };
-        if mine {
-            let _ = self.shared.orders.send(Order::RestartTask(id.clone(), done));
+        if is_assigned_here {
+            let _ = self.shared.messages.send(Message::RestartTask(id.clone(), done));
             return Ok(None);
         }
+
         let status = self.shared.statuses.task(id);
         let owner =
             status.ok_or_else(|| Refusal::new(409, format!("Task {id} is not assigned to a worker yet")))?;
@@ -383,7 +396,7 @@ impl Herder {
     /// # Errors
     /// 403 if topic tracking is disabled.
     pub(crate) fn topics(&self, name: &str) -> Result<Json> {
-        self.tracking("topic.tracking.enable", "Topic tracking is disabled.")?;
+        self.require_setting("topic.tracking.enable", "Topic tracking is disabled.")?;
         Ok(json!({ name: {"topics": self.shared.statuses.topics(name)} }))
     }
 
@@ -392,12 +405,12 @@ impl Herder {
     /// # Errors
     /// 403 if topic tracking or its reset is disabled.
     pub(crate) async fn reset_topics(&self, name: &str) -> Result<()> {
-        self.tracking("topic.tracking.enable", "Topic tracking is disabled.")?;
-        self.tracking("topic.tracking.allow.reset", "Topic tracking reset is disabled.")?;
+        self.require_setting("topic.tracking.enable", "Topic tracking is disabled.")?;
+        self.require_setting("topic.tracking.allow.reset", "Topic tracking reset is disabled.")?;
         Ok(self.shared.statuses.reset_topics(name).await?)
     }
 
-    fn tracking(&self, key: &str, refusal: &str) -> Result<()> {
+    fn require_setting(&self, key: &str, refusal: &str) -> Result<()> {
         self.worker().values().boolean(key).then_some(()).ok_or_else(|| Refusal::new(403, refusal))
     }
 

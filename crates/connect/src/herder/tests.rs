@@ -33,12 +33,12 @@ fn properties(pairs: &[(&str, &str)]) -> Properties {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-fn parts() -> Parts {
+fn parts() -> HerderParts {
     let memory = |replay| Box::new(MemoryLog::new(replay)) as Box<dyn Log>;
     let assignment =
-        Assignment { generation: 1, leader: Some("leader".to_owned()), share: Share::Everything };
+        Assignment { generation: 1, leader: Some("leader".to_owned()), work: AssignedWork::Everything };
     let converters = properties(&[("key.converter", "JsonConverter"), ("value.converter", "JsonConverter")]);
-    Parts {
+    HerderParts {
         worker: WorkerConfig::parse(&converters).unwrap(),
         plugins: PLUGINS,
         providers: Providers::default(),
@@ -60,7 +60,7 @@ async fn a_standalone_worker_remembers_which_connectors_it_created() {
     for _start in 0..2 {
         let leader = |_, _, _| -> Forwarded { Box::pin(async { Ok(()) }) };
         let (herder, running) =
-            Herder::start(Parts { offsets: offsets.clone(), ..parts() }, Arc::new(leader));
+            Herder::start(HerderParts { offsets: offsets.clone(), ..parts() }, Arc::new(leader));
         for (name, release) in [("old", Release::V1_0), ("new", Release::CURRENT)] {
             herder.create(name, properties(&[("connector.class", "OneTask")]), None).await.unwrap();
             commit(name).await;

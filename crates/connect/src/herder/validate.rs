@@ -24,7 +24,7 @@ impl Herder {
     /// # Errors
     /// `connector.class` is missing or unknown.
     pub(crate) fn plugin_of(&self, config: &Properties) -> Result<Plugin, Refusal> {
-        named(self.plugins(), config)
+        find_named_plugin(self.plugins(), config)
     }
 
     /// Validates a configuration. Converters default to the worker's.
@@ -33,15 +33,17 @@ impl Herder {
     /// `connector.class` is missing or unknown.
     pub(crate) async fn validate(&self, given: &Properties) -> Result<Validation, Refusal> {
         let converters = |part: &str| self.worker().values().string(&format!("{part}.converter")).to_owned();
-        let mut validation = judge_with(self.plugins(), &self.shared.providers, converters, given).await?;
+        let mut validation = validate_with(self.plugins(), &self.shared.providers, converters, given).await?;
         if self.plugin_of(given)?.is_source() {
             self.check_exactly_once(&mut validation);
         }
+
         if let Ok(resolved) = self.shared.providers.resolve(given) {
             for (name, error) in crate::worker::ignored_logins(self.worker(), &resolved) {
                 refuse(&mut validation, &name, error.to_string());
             }
-            // A task checks the topics of its records, whatever setting or transform names them.
+            // Only the topics that settings name are checked here. A task later checks the topic of each record,
+            // whatever setting or transform chose it.
             let written = self.plugin_of(given)?.is_source().then_some("topic");
             for name in written.into_iter().chain(["errors.deadletterqueue.topic.name"]) {
                 if let Some(Err(error)) =
@@ -99,10 +101,11 @@ pub async fn judge(
     given: &Properties,
 ) -> Result<Validation, Refusal> {
     let plugins = external::load(plugins, &Properties::new()).await.unwrap_or(plugins);
-    judge_with(plugins, providers, |_| "org.apache.kafka.connect.json.JsonConverter".to_owned(), given).await
+    validate_with(plugins, providers, |_| "org.apache.kafka.connect.json.JsonConverter".to_owned(), given)
+        .await
 }
 
-fn named(plugins: &[Plugin], config: &Properties) -> Result<Plugin, Refusal> {
+fn find_named_plugin(plugins: &[Plugin], config: &Properties) -> Result<Plugin, Refusal> {
     let shown: Vec<_> = config.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let class = config.get("connector.class").ok_or_else(|| {
         Refusal::new(400, format!("Connector config {{{}}} contains no connector type", shown.join(", ")))
@@ -125,16 +128,17 @@ fn named(plugins: &[Plugin], config: &Properties) -> Result<Plugin, Refusal> {
     })
 }
 
-async fn judge_with(
+async fn validate_with(
     plugins: &[Plugin],
     providers: &Providers,
     converters: impl Fn(&str) -> String,
     given: &Properties,
 ) -> Result<Validation, Refusal> {
-    let plugin = named(plugins, given)?;
+    let plugin = find_named_plugin(plugins, given)?;
     // A missing secret is left for the task to report, because it may exist by the time the task starts.
     let resolved = providers.resolve(given).unwrap_or_else(|_| given.clone());
     let mut validation = check_tables(&plugin, converters, &resolved);
+
     for (name, message) in unused_settings::refused(&validation) {
         refuse(&mut validation, &name, message);
     }
@@ -146,10 +150,12 @@ async fn judge_with(
             is_denied = true;
         }
     }
-    // A connector may connect in order to validate.
+
+    // The connector's own validation is skipped if a key file is denied, because it may connect and so read that file.
     if !is_denied {
         (plugin.connector)().validate(&mut validation).await;
     }
+
     hide_secrets(&mut validation, providers, given);
     if validation.error_count() > 0 && providers.resolve(given).is_err() {
         blame_missing_secrets(&mut validation, providers, given);
@@ -171,7 +177,7 @@ fn blame_missing_secrets(validation: &mut Validation, providers: &Providers, giv
 
 /// Adds an error to a key, which need not be defined.
 fn refuse(validation: &mut Validation, name: &str, message: String) {
-    // Typed as a password, because nothing is known about its value.
+    // An undefined key is typed as a password, so that its value, of which nothing is known, is never shown.
     const REFUSED: ConfigKey =
         ConfigKey::new("unsupported", Type::Password, Importance::High, "Not supported.").null();
     if validation.configs.iter().all(|info| info.name != name) {
@@ -180,7 +186,8 @@ fn refuse(validation: &mut Validation, name: &str, message: String) {
     validation.error(name, message);
 }
 
-/// The name appears in logs, thread names and group ids. Stored connectors are not checked, so they keep running.
+/// Refuses control characters in the connector's name, which appears in logs, thread names and group ids. Stored
+/// connectors are not checked, so they keep running.
 fn check_name(validation: &mut Validation) {
     let name = validation.properties().get("name").cloned().unwrap_or_default();
     let codes: Vec<_> = name
@@ -212,23 +219,27 @@ pub(crate) fn check_unused(plugin: &Plugin, properties: &Properties) -> crate::R
     }
 }
 
+/// Checks the worker's and the plugin's key tables. `converters` returns the worker's converter class for `key`,
+/// `value` or `header`.
 fn check_tables(plugin: &Plugin, converters: impl Fn(&str) -> String, given: &Properties) -> Validation {
     let mut validation = Validation::new(given);
     validation.check(connector_config::CONNECTOR);
     validation.check(if plugin.is_source() { connector_config::SOURCE } else { connector_config::SINK });
-    let letters = if plugin.is_source() { connector_config::SOURCE_DEAD_LETTERS } else { &[] };
+    let dead_letter_keys = if plugin.is_source() { connector_config::SOURCE_DEAD_LETTERS } else { &[] };
     let plugin_reads_strict = external::has_undeclared_settings(plugin)
         || plugin.keys.iter().any(|key| key.name == connector_config::STRICT.name);
     let strict = if plugin_reads_strict { None } else { Some(&connector_config::STRICT) };
-    let own = connector_config::OTTLA.iter().chain(letters).chain(strict);
+    let own = connector_config::OTTLA.iter().chain(dead_letter_keys).chain(strict);
     for key in own.filter(|key| given.contains_key(key.name)) {
         validation.check_as(key.name.to_owned(), key, key.group.map(str::to_owned), key.order);
     }
+
     check_converters(&mut validation, plugin, converters);
     check_chain(&mut validation);
     if !plugin.is_source() {
         check_topics(&mut validation);
     }
+
     validation.check(plugin.keys);
     validation.has_undeclared_keys = external::has_undeclared_settings(plugin);
     validation
@@ -239,7 +250,7 @@ fn hide_secrets(validation: &mut Validation, providers: &Providers, given: &Prop
     let redact = providers.redactor(given);
     for info in &mut validation.configs {
         if info.name.starts_with("transforms.") || info.name.starts_with("predicates.") {
-            // These contain an alias from a list that may itself be a reference.
+            // The names of these keys contain an alias, which comes from a list that may itself be a reference.
             let texts = [Some(&mut info.name), info.group.as_mut(), info.display_name.as_mut()];
             texts.into_iter().flatten().for_each(|text| *text = redact(text));
         }
@@ -259,7 +270,7 @@ fn hide_secrets(validation: &mut Validation, providers: &Providers, given: &Prop
 
 fn check_converters(validation: &mut Validation, plugin: &Plugin, converters: impl Fn(&str) -> String) {
     let version = plugin.version.to_owned();
-    set(validation, "connector.plugin.version", &version);
+    set_installed_version(validation, "connector.plugin.version", &version);
     for part in ["key", "value", "header"] {
         let name = format!("{part}.converter");
         let of_worker = converters(part);
@@ -268,11 +279,13 @@ fn check_converters(validation: &mut Validation, plugin: &Plugin, converters: im
         };
         let all = ConverterPlugin::all().filter(serves).map(|converter| converter.class.to_owned()).collect();
         validation.recommend(&name, all);
+
         let given = validation.properties().get(&name).cloned();
         let info = validation.configs.iter_mut().find(|info| info.name == name).expect("the key is defined");
         info.default = Some(of_worker.clone());
         let class = given.clone().unwrap_or(of_worker);
         info.value = Some(ConfigValue::String(class.clone()));
+
         match ConverterPlugin::find(class.trim()) {
             None => info.errors.push(format!(
                 "Invalid value {class} for configuration {name}: Class {class} could not be found."
@@ -280,36 +293,41 @@ fn check_converters(validation: &mut Validation, plugin: &Plugin, converters: im
             Some(converter) => {
                 info.value = Some(ConfigValue::String(converter.class.to_owned()));
                 if given.is_some() {
-                    for key in converter.keys {
-                        if key.name == converter::TYPE.name {
-                            validation.assume(format!("{name}.{}", key.name), part);
-                        }
-                        validation.check_as(
-                            format!("{name}.{}", key.name),
-                            key,
-                            key.group.map(str::to_owned),
-                            key.order,
-                        );
-                    }
-                    // Kafka reports these keys without their prefix.
-                    let prefix = format!("{name}.");
-                    for info in validation.configs.iter_mut().filter(|info| info.name.starts_with(&prefix)) {
-                        info.errors.iter_mut().for_each(|error| *error = error.replace(&prefix, ""));
-                    }
+                    check_converter_keys(validation, converter, &name, part);
                 }
             }
         }
+
         if given.is_none()
             && part != "header"
             && crate::Release::of(validation.properties()) >= crate::Release::V1_1
         {
             check_overrides(validation, &name);
         }
-        set(validation, &format!("{name}.plugin.version"), env!("CARGO_PKG_VERSION"));
+        set_installed_version(validation, &format!("{name}.plugin.version"), env!("CARGO_PKG_VERSION"));
     }
 }
 
-/// Checks the settings that a connector gives to the worker's converter. Its task warns of those that the worker does not apply.
+/// Checks the settings of a converter that the connector names in the key `name`.
+fn check_converter_keys(validation: &mut Validation, converter: &ConverterPlugin, name: &str, part: &str) {
+    for key in converter.keys {
+        if key.name == converter::TYPE.name {
+            validation.assume(format!("{name}.{}", key.name), part);
+        }
+        validation.check_as(format!("{name}.{}", key.name), key, key.group.map(str::to_owned), key.order);
+    }
+
+    // Kafka reports these keys without their prefix.
+    let prefix = format!("{name}.");
+    for info in validation.configs.iter_mut().filter(|info| info.name.starts_with(&prefix)) {
+        for error in &mut info.errors {
+            *error = error.replace(&prefix, "");
+        }
+    }
+}
+
+/// Checks the settings that a connector gives to the worker's converter. The task warns of those settings that the
+/// worker does not apply.
 fn check_overrides(validation: &mut Validation, converter: &str) {
     let plugins = ["JsonConverter", "AvroConverter"].into_iter().filter_map(ConverterPlugin::find);
     for key in plugins.flat_map(|plugin| plugin.keys) {
@@ -320,8 +338,8 @@ fn check_overrides(validation: &mut Validation, converter: &str) {
     }
 }
 
-/// An unset version defaults to the installed one.
-fn set(validation: &mut Validation, name: &str, version: &str) {
+/// Makes the installed version the default and the recommended value of a version key.
+fn set_installed_version(validation: &mut Validation, name: &str, version: &str) {
     if let Some(info) = validation.configs.iter_mut().find(|info| info.name == name) {
         info.default = Some(version.to_owned());
         info.recommended = vec![version.to_owned()];
@@ -334,7 +352,7 @@ fn set(validation: &mut Validation, name: &str, version: &str) {
 /// Checks that a sink has either `topics` or `topics.regex`, and does not consume its own dead letter queue.
 fn check_topics(validation: &mut Validation) {
     let value = |name: &str| validation.value(name).unwrap_or_default();
-    let (topics, regex, letters) =
+    let (topics, regex, dlq_topic) =
         (value("topics"), value("topics.regex"), value("errors.deadletterqueue.topic.name"));
     match (topics.trim().is_empty(), regex.trim().is_empty()) {
         // An invalid pattern has no value, but an error of its own.
@@ -352,20 +370,22 @@ fn check_topics(validation: &mut Validation) {
         }
         _ => {}
     }
-    if letters.is_empty() {
+
+    if dlq_topic.is_empty() {
         return;
     }
-    if topics.split(',').any(|topic| topic.trim() == letters) {
+    if topics.split(',').any(|topic| topic.trim() == dlq_topic) {
         let text = format!(
-            "The DLQ topic '{letters}' may not be included in the list of topics ('topics=[{}]') consumed by the connector",
+            "The DLQ topic '{dlq_topic}' may not be included in the list of topics ('topics=[{}]') consumed by the connector",
             topics.replace(',', ", ")
         );
         validation.error("topics", text);
     }
-    let matches = regex::Regex::new(&format!("^(?:{regex})$")).is_ok_and(|regex| regex.is_match(&letters));
+
+    let matches = regex::Regex::new(&format!("^(?:{regex})$")).is_ok_and(|regex| regex.is_match(&dlq_topic));
     if !regex.is_empty() && matches {
         let text = format!(
-            "The DLQ topic '{letters}' may not be included in the regex matching the topics ('topics.regex={regex}') consumed by the connector"
+            "The DLQ topic '{dlq_topic}' may not be included in the regex matching the topics ('topics.regex={regex}') consumed by the connector"
         );
         validation.error("topics.regex", text);
     }
@@ -379,6 +399,7 @@ pub(crate) fn to_json(plugin: &str, validation: &Validation) -> Json {
             groups.push(group);
         }
     }
+
     let mut response = json!({
         "name": plugin,
         "error_count": validation.error_count(),
@@ -396,6 +417,7 @@ pub(crate) fn to_json(plugin: &str, validation: &Validation) -> Json {
             })
         }).collect::<Vec<_>>(),
     });
+
     let warnings = validation.warnings();
     if !warnings.is_empty() {
         response["warnings"] = json!(warnings);

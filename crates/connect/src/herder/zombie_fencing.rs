@@ -12,7 +12,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use tokio::runtime::Handle;
 
-use super::{Asked, Forward, Herder, Refusal};
+use super::{Forward, Herder, LeaderRequest, Refusal};
 use crate::config::Properties;
 use crate::error::{Error, Result};
 use crate::status::TaskId;
@@ -36,6 +36,8 @@ impl Herder {
         let Some(group) = self.shared.exactly_once.as_ref().filter(|_| now.unfenced.contains(name)) else {
             return Ok(());
         };
+
+        // Initializing a producer with a task's transactional id raises the epoch, which fences the previous producer.
         let config = self.shared.providers.resolve(&config)?;
         for task in 0..now.fenced.get(name).copied().unwrap_or(0) {
             let options = producer_options(&self.shared.worker, &config, "connect-fence")?;
@@ -44,6 +46,7 @@ impl Herder {
                 Refusal::new(500, format!("task {task} of {name} is not fenced: {error}"))
             })?;
         }
+
         Ok(self.shared.configs.write([Change::Fenced(name.to_owned(), now.tasks_of(name).len())]).await?)
     }
 
@@ -52,42 +55,42 @@ impl Herder {
         &self,
         forward: &Forward,
         id: &TaskId,
-        made_of: &(Properties, Properties),
+        spec: &(Properties, Properties),
     ) -> Option<Arc<dyn Fence>> {
         let group = self.shared.exactly_once.as_ref()?;
-        Some(Arc::new(OfTask {
+        Some(Arc::new(TaskFence {
             herder: self.clone(),
             forward: forward.clone(),
             transactional_id: transactional_id(group, &id.connector, id.task),
             id: id.clone(),
-            made_of: made_of.clone(),
-            home: Handle::current(),
+            spec: spec.clone(),
+            worker_runtime: Handle::current(),
         }))
     }
 }
 
-struct OfTask {
+struct TaskFence {
     herder: Herder,
     forward: Forward,
     id: TaskId,
     transactional_id: String,
-    made_of: (Properties, Properties),
-    /// The worker's runtime, on which its clients run. Each task has a separate one.
-    home: Handle,
+    spec: (Properties, Properties),
+    /// The worker's runtime, on which the herder's clients run. Each task has a separate runtime.
+    worker_runtime: Handle,
 }
 
-impl OfTask {
-    async fn at_home<T: Send + 'static>(
+impl TaskFence {
+    async fn on_worker_runtime<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
-        let result = self.home.spawn(work).await;
+        let result = self.worker_runtime.spawn(work).await;
         result.unwrap_or_else(|_| Err(Error::retriable("the worker is shutting down")))
     }
 }
 
 #[async_trait]
-impl Fence for OfTask {
+impl Fence for TaskFence {
     fn transactional_id(&self) -> &str {
         &self.transactional_id
     }
@@ -97,22 +100,22 @@ impl Fence for OfTask {
             (self.herder.clone(), self.forward.clone(), self.id.connector.clone());
         let raise = async move {
             match herder.assignment().leader {
-                Some(leader) => forward(leader, connector, Asked::Fence).await,
+                Some(leader) => forward(leader, connector, LeaderRequest::Fence).await,
                 None => herder.fence(&connector).await.map_err(|refusal| Error::retriable(refusal.message)),
             }
         };
-        self.at_home(raise).await
+        self.on_worker_runtime(raise).await
     }
 
     async fn is_current(&self) -> Result<bool> {
-        let (herder, id, made_of) = (self.herder.clone(), self.id.clone(), self.made_of.clone());
-        let look = async move {
+        let (herder, id, spec) = (self.herder.clone(), self.id.clone(), self.spec.clone());
+        let check = async move {
             herder.catch_up().await?;
             let now = herder.configs_now();
-            let same = now.applied.get(&id.connector).is_some_and(|applied| *applied == made_of.0)
-                && now.tasks_of(&id.connector).get(id.task) == Some(&made_of.1);
+            let same = now.applied.get(&id.connector).is_some_and(|applied| *applied == spec.0)
+                && now.tasks_of(&id.connector).get(id.task) == Some(&spec.1);
             Ok(same && !now.unfenced.contains(&id.connector))
         };
-        self.at_home(look).await
+        self.on_worker_runtime(check).await
     }
 }

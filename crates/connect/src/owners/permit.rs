@@ -16,7 +16,8 @@ use crate::error::{Error, Result};
 
 pub(crate) type Need = (Operation, ResourceType, String);
 
-/// Returns what a configuration is known to need. Its tasks add the topics of a source or of a pattern as they meet them.
+/// Returns the permissions that a configuration is known to need. Tasks add the topics of a source or of a pattern as
+/// they meet them.
 pub(crate) fn needs(config: &Properties, is_source: bool) -> BTreeSet<Need> {
     let value = |key: &str| config.get(key).map_or("", String::as_str);
     let mut needs = vec![(Operation::Write, ResourceType::Topic, value("errors.deadletterqueue.topic.name"))];
@@ -28,7 +29,8 @@ pub(crate) fn needs(config: &Properties, is_source: bool) -> BTreeSet<Need> {
     needs.filter(|(.., name)| !name.is_empty()).collect()
 }
 
-/// Shared by a connector's tasks on one worker. The default, for a connector without an owner, allows everything.
+/// The permissions that a connector has needed so far, and the account against which they are checked. A connector's
+/// tasks on one worker share a permit. The default, for a connector without an owner, allows everything.
 #[derive(Default)]
 pub(crate) struct Permit {
     account: Option<Arc<Account>>,
@@ -78,7 +80,8 @@ impl Permit {
         self.account.as_ref().is_none_or(|account| account.denial(&needs).is_none())
     }
 
-    /// Checks that a topic exists, or that the owner may create it. Writing to it could do that with the worker's permissions.
+    /// Checks that a topic exists, or that the owner may create it. Otherwise a write could create the topic with the
+    /// worker's permissions.
     pub(crate) async fn check_creation(&self, admin: &Admin, topic: &str) -> Result<()> {
         let Some(account) = &self.account else { return Ok(()) };
         let may_create = account.standing.lock().as_ref().is_ok_and(|caller| {
@@ -88,6 +91,7 @@ impl Permit {
         if may_create {
             return Ok(());
         }
+
         match admin.describe_topics(&[topic.into()]).await?.remove(0) {
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                 Err(Error::fatal(format!(

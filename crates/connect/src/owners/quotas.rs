@@ -9,7 +9,7 @@ use base::time::MonoTime;
 use client::admin::QuotaEntity;
 use security::quota::{CLIENT_ID, Quota, QuotaType, USER, Usage};
 
-/// An idle user may use the quota of so many seconds at once, as with Kafka's default `quota.window.num`.
+/// An idle user may use the quota of this many seconds at once, as with Kafka's default `quota.window.num`.
 const BURST_SECONDS: i32 = 11;
 
 /// The rate and the recent use of each quota that a user has.
@@ -24,6 +24,7 @@ impl Quotas {
             [QuotaEntity::from([user.clone(), (CLIENT_ID.to_owned(), None)]), QuotaEntity::from([user])]
         });
         let entries: Vec<_> = entities.filter_map(|entity| table.get(&entity)).collect();
+
         let mut buckets = self.0.lock();
         for kind in [QuotaType::Produce, QuotaType::Fetch] {
             let before = buckets.remove(&kind);

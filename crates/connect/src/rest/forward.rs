@@ -21,15 +21,15 @@ use ring::hmac;
 
 use super::Service;
 use super::requester::Author;
-use super::responses::Answer;
+use super::responses::ApiResult;
 use crate::error::Error;
-use crate::herder::{Asked, Forward, Herder, Refusal};
+use crate::herder::{Forward, Herder, LeaderRequest, Refusal};
 
 const SIGNATURE: &str = "X-Connect-Authorization";
 const ALGORITHM: &str = "X-Connect-Request-Signature-Algorithm";
 
 /// Marks a forwarded request, so that it is not forwarded again.
-const PASSED_ON: &str = "X-Ottla-Passed-On";
+const FORWARDED: &str = "X-Ottla-Passed-On";
 
 /// Kafka Connect's REST request timeout.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -45,10 +45,11 @@ pub(crate) fn address_of(url: &str) -> &str {
 /// Forwards a request if another worker is the leader.
 pub(super) async fn to_leader(State(service): State<Service>, request: Request, next: Next) -> Response {
     let Some(leader) = service.herder.assignment().leader else { return next.run(request).await };
-    if request.headers().contains_key(PASSED_ON) {
+    if request.headers().contains_key(FORWARDED) {
         let text = "Cannot complete request momentarily due to stale configuration (typically caused by a concurrent config change)";
         return Refusal::new(409, text).into_response();
     }
+
     let (parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
     let path = match Author::of(&parts).await {
@@ -56,7 +57,7 @@ pub(super) async fn to_leader(State(service): State<Service>, request: Request, 
         Err(refusal) => return refusal.into_response(),
     };
     let passed_on = match axum::body::to_bytes(body, BODY_MAX).await {
-        Ok(bytes) => pass_on(&leader, parts.method.as_str(), &path, bytes, Sender::of(&parts)).await,
+        Ok(bytes) => send_to_worker(&leader, parts.method.as_str(), &path, bytes, Sender::of(&parts)).await,
         Err(error) => Err(Refusal::new(413, error.to_string())),
     };
     passed_on.into_response()
@@ -81,37 +82,40 @@ impl Sender {
 }
 
 /// Sends a request to another worker and returns its response.
-pub(super) async fn pass_on(
+pub(super) async fn send_to_worker(
     worker: &str,
     method: &str,
     path: &str,
     body: Bytes,
     Sender { access, signature, authorization }: Sender,
-) -> Answer<Response> {
-    let away = |error: &dyn std::fmt::Display| {
+) -> ApiResult<Response> {
+    let unreachable = |error: &dyn std::fmt::Display| {
         Refusal::new(
             500,
             format!("IO Error trying to forward REST request: the worker {worker} does not respond: {error}"),
         )
     };
-    let ask = async {
-        let method = method.parse().map_err(|error| away(&error))?;
+
+    let exchange = async {
+        let method = method.parse().map_err(|error| unreachable(&error))?;
         let mut request = access
             .peer_client()
-            .map_err(|error| away(&error))?
+            .map_err(|error| unreachable(&error))?
             .request(method, format!("{}://{}{path}", access.scheme(), address_of(worker)))
             .header(header::CONTENT_TYPE, "application/json")
-            .header(PASSED_ON, "1");
+            .header(FORWARDED, "1");
         if let Some(authorization) = authorization {
             request = request.header(header::AUTHORIZATION, authorization);
         }
         if let Some(signature) = signature {
             request = request.header(SIGNATURE, signature).header(ALGORITHM, "HmacSHA256");
         }
-        let answer = request.body(body).send().await.map_err(|error| away(&describe(error)))?;
+
+        let answer = request.body(body).send().await.map_err(|error| unreachable(&describe(error)))?;
         let (status, headers) = (answer.status(), answer.headers().clone());
-        let mut response =
-            Response::new(Body::from(read_body(answer, BODY_MAX).await.map_err(|error| away(&error))?));
+        let mut response = Response::new(Body::from(
+            read_body(answer, BODY_MAX).await.map_err(|error| unreachable(&error))?,
+        ));
         *response.status_mut() = status;
         for name in [header::CONTENT_TYPE, header::LOCATION] {
             if let Some(value) = headers.get(&name) {
@@ -120,7 +124,10 @@ pub(super) async fn pass_on(
         }
         Ok(response)
     };
-    tokio::time::timeout(TIMEOUT, ask).await.unwrap_or_else(|_| Err(Refusal::new(500, "Request timed out")))
+
+    tokio::time::timeout(TIMEOUT, exchange)
+        .await
+        .unwrap_or_else(|_| Err(Refusal::new(500, "Request timed out")))
 }
 
 /// Returns a function that sends signed internal requests to the leader.
@@ -134,21 +141,30 @@ pub(crate) fn forward_by(
     key: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static,
 ) -> Forward {
     let (key, access) = (Arc::new(key), Arc::new(access));
-    Arc::new(move |leader, connector, asked| {
+    Arc::new(move |leader, connector, leader_request| {
         let (key, access) = (key.clone(), access.clone());
         Box::pin(async move {
-            let (method, path, body) = match asked {
-                Asked::Tasks(tasks) => ("POST", "tasks", serde_json::to_vec(&tasks).unwrap_or_default()),
-                Asked::Fence => ("PUT", "fence", Vec::new()),
+            let (method, path, body) = match leader_request {
+                LeaderRequest::Tasks(tasks) => {
+                    ("POST", "tasks", serde_json::to_vec(&tasks).unwrap_or_default())
+                }
+                LeaderRequest::Fence => ("PUT", "fence", Vec::new()),
             };
             let body = Bytes::from(body);
             let signature =
                 key().and_then(|key| HeaderValue::from_str(&STANDARD.encode(sign(&key, &body))).ok());
             let path = format!("/connectors/{}/{path}", escape(&connector));
-            let answer =
-                pass_on(&leader, method, &path, body, Sender { access, signature, authorization: None })
-                    .await;
+
+            let answer = send_to_worker(
+                &leader,
+                method,
+                &path,
+                body,
+                Sender { access, signature, authorization: None },
+            )
+            .await;
             let answer = answer.map_err(|refusal| Error::retriable(refusal.message))?;
+
             let status = answer.status();
             if status.is_success() {
                 return Ok(());
@@ -167,14 +183,14 @@ pub(super) fn check_signature(
     caller: &Caller,
     headers: &HeaderMap,
     body: &Bytes,
-) -> Answer<()> {
+) -> ApiResult<()> {
     let Some(key) = herder.session_key() else {
         return caller.cluster(Operation::Alter).map_err(|denied| Refusal::new(403, denied.to_string()));
     };
     let given = headers.get(SIGNATURE).and_then(|value| STANDARD.decode(value.as_bytes()).ok());
-    let same = given
+    let is_valid = given
         .is_some_and(|given| hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, &key), body, &given).is_ok());
-    same.then_some(()).ok_or_else(|| {
+    is_valid.then_some(()).ok_or_else(|| {
         Refusal::new(StatusCode::FORBIDDEN.as_u16(), "Internal request contained invalid signature.")
     })
 }

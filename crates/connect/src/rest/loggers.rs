@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use serde_json::{Value, json};
 
 use super::Service;
-use super::responses::{Answer, body};
+use super::responses::{ApiResult, body};
 use crate::herder::Refusal;
 
 /// The log levels of the process. The implementation decides which loggers exist.
@@ -30,12 +30,16 @@ pub(super) async fn list(State(service): State<Service>) -> Json<Value> {
     Json(service.levels.all().iter().map(|(name, level)| (name.clone(), shown(level))).collect())
 }
 
-pub(super) async fn get(State(service): State<Service>, Path(logger): Path<String>) -> Answer {
+pub(super) async fn get(State(service): State<Service>, Path(logger): Path<String>) -> ApiResult {
     let level = service.levels.all().get(&logger).map(|level| Json(shown(level)));
     level.ok_or_else(|| Refusal::new(404, format!("Logger {logger} not found.")))
 }
 
-pub(super) async fn put(State(service): State<Service>, Path(logger): Path<String>, bytes: Bytes) -> Answer {
+pub(super) async fn put(
+    State(service): State<Service>,
+    Path(logger): Path<String>,
+    bytes: Bytes,
+) -> ApiResult {
     let body = body(&bytes)?;
     let level = body["level"]
         .as_str()

@@ -10,6 +10,7 @@ pub(super) async fn page(State(service): State<Service>) -> Page {
     for finding in service.herder.findings() {
         page.gauge(reports::findings::METRIC, reports::findings::METRIC_HELP, &finding.labels(), 1);
     }
+
     for (name, status) in
         service.herder.names().iter().filter_map(|name| Some((name, service.herder.status_of(name).ok()?)))
     {
@@ -26,12 +27,14 @@ pub(super) async fn page(State(service): State<Service>) -> Page {
             page.gauge("connect_task_status", "The state of a task", &labels, 1);
         }
     }
+
     for (id, task) in &service.herder.observe() {
         let number = id.task.to_string();
         let labels = [("connector", id.connector.as_str()), ("task", &number)];
         for (name, help, value) in task.metrics.values() {
             page.counter(&format!("connect_task_{name}"), help, &labels, value);
         }
+
         let warnings = service.herder.live_warnings(id);
         for (name, help, lossy) in [
             ("connect_task_lossy_conversions", "Values or events that were changed or left out", true),
@@ -41,6 +44,7 @@ pub(super) async fn page(State(service): State<Service>) -> Page {
                 warnings.iter().filter(|warning| warning.lossy == lossy).map(|warning| warning.count);
             page.counter(name, help, &labels, counts.sum::<u64>());
         }
+
         let Some(progress) = &task.progress else { continue };
         for (part, value) in
             [("done", progress.done)].into_iter().chain(progress.total.map(|total| ("total", total)))

@@ -9,15 +9,15 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::Service;
-use super::responses::{Answer, body};
+use super::responses::{ApiResult, body};
 use crate::config::{ConfigKey, Properties};
 use crate::connector_config;
 use crate::converter::ConverterPlugin;
-use crate::herder::{Refusal, Share, definitions, validation_to_json};
+use crate::herder::{AssignedWork, Refusal, definitions, validation_to_json};
 use crate::plugin::find_plugin;
 use crate::transform::{PREDICATES, PredicatePlugin, TransformPlugin};
 
-/// Tools look for Kafka's version here.
+/// The version that `GET /` reports. Tools expect a version of Kafka there.
 const KAFKA_VERSION: &str = "4.3.0";
 
 pub(super) async fn server(State(service): State<Service>) -> Json<Value> {
@@ -26,7 +26,7 @@ pub(super) async fn server(State(service): State<Service>) -> Json<Value> {
 }
 
 pub(super) async fn health(State(service): State<Service>) -> (StatusCode, Json<Value>) {
-    let ready = service.herder.assignment().share != Share::Nothing;
+    let ready = service.herder.assignment().work != AssignedWork::Nothing;
     let (code, status, message) = match ready {
         true => (200, "healthy", "Worker has completed startup and is ready to handle requests."),
         false => (503, "starting", "Worker is still starting up."),
@@ -40,7 +40,7 @@ pub(super) async fn list(
     Query(query): Query<BTreeMap<String, String>>,
 ) -> Json<Value> {
     let version = env!("CARGO_PKG_VERSION");
-    let one = |class: &str, kind: &str| json!({"class": class, "type": kind, "version": version});
+    let entry = |class: &str, kind: &str| json!({"class": class, "type": kind, "version": version});
     let mut plugins: Vec<_> = service.herder.plugins().iter().collect();
     plugins.sort_by_key(|plugin| (plugin.is_source(), plugin.class));
     let mut all: Vec<Value> = plugins
@@ -50,13 +50,14 @@ pub(super) async fn list(
             json!({"class": plugin.class, "type": kind, "version": plugin.version})
         })
         .collect();
+
     if query.get("connectorsOnly").is_some_and(|only| only == "false") {
-        all.extend(TransformPlugin::all().map(|plugin| one(plugin.class, "transformation")));
-        all.extend(PREDICATES.iter().map(|plugin| one(plugin.class, "predicate")));
+        all.extend(TransformPlugin::all().map(|plugin| entry(plugin.class, "transformation")));
+        all.extend(PREDICATES.iter().map(|plugin| entry(plugin.class, "predicate")));
         let converters = |kind, serves: fn(&ConverterPlugin) -> bool| {
             ConverterPlugin::all()
                 .filter(move |plugin| serves(plugin))
-                .map(move |plugin| one(plugin.class, kind))
+                .map(move |plugin| entry(plugin.class, kind))
         };
         all.extend(converters("converter", |plugin| plugin.value));
         all.extend(converters("header_converter", |plugin| plugin.header));
@@ -64,7 +65,7 @@ pub(super) async fn list(
     Json(all.into())
 }
 
-pub(super) async fn config(State(service): State<Service>, Path(name): Path<String>) -> Answer {
+pub(super) async fn config(State(service): State<Service>, Path(name): Path<String>) -> ApiResult {
     let plugin = find_plugin(service.herder.plugins(), &name);
     let own: Option<&'static [ConfigKey]> = plugin
         .map(|plugin| plugin.keys)
@@ -72,6 +73,7 @@ pub(super) async fn config(State(service): State<Service>, Path(name): Path<Stri
         .or_else(|| PredicatePlugin::find(&name).map(|plugin| plugin.keys))
         .or_else(|| ConverterPlugin::find(&name).map(|plugin| plugin.keys));
     let own = own.ok_or_else(|| Refusal::new(404, format!("Unknown plugin {name}.")))?;
+
     let common: &[&'static [ConfigKey]] = match plugin {
         Some(plugin) if plugin.is_source() => &[connector_config::CONNECTOR, connector_config::SOURCE],
         Some(_) => &[connector_config::CONNECTOR, connector_config::SINK],
@@ -84,7 +86,7 @@ pub(super) async fn validate(
     State(service): State<Service>,
     Path(name): Path<String>,
     bytes: Bytes,
-) -> Answer {
+) -> ApiResult {
     let config = config_of(&service, &name, &bytes)?;
     let validation = service.herder.validate(&config).await?;
     Ok(Json(validation_to_json(&name, &validation)))
@@ -96,7 +98,7 @@ pub(super) async fn preview(
     Path(name): Path<String>,
     caller: http_server::Caller,
     bytes: Bytes,
-) -> Answer {
+) -> ApiResult {
     let config = config_of(&service, &name, &bytes)?;
     if caller.is_restricted() {
         service.herder.check_needs(&caller, &config)?;
@@ -112,6 +114,7 @@ fn config_of(service: &Service, name: &str, bytes: &Bytes) -> Result<Properties,
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let given = given.iter().filter(|(_, value)| !value.is_null());
     let config: Properties = given.map(|(key, value)| (key.clone(), text(value))).collect();
+
     if let Some(class) = config.get("connector.class") {
         let plugin = find_plugin(service.herder.plugins(), name);
         if plugin.is_none_or(|plugin| !plugin.answers_to(class)) {

@@ -10,15 +10,16 @@ use security::Principal;
 use serde_json::Value as Json;
 
 use super::Service;
-use super::responses::Answer;
+use super::responses::ApiResult;
 use crate::herder::{Herder, Refusal};
 use crate::owners::Owner;
 
-/// The principal and address that own the configuration of a request: those of its parameters `owner` and `owner_address`, or
-/// else its own. Any request with a configuration needs Alter on the cluster, as assigning an owner does.
+/// The principal and address that will own the configuration in a request. They come from the query parameters `owner`
+/// and `owner_address`, or else from the request's login. The parameters need no further check, because any request
+/// with a configuration needs Alter on the cluster, as assigning an owner does.
 pub(super) struct Author(pub(super) Option<(Principal, IpAddr)>);
 
-async fn logged_in(request: &Parts) -> Answer<Option<(Principal, IpAddr)>> {
+async fn logged_in(request: &Parts) -> ApiResult<Option<(Principal, IpAddr)>> {
     let Some(identity) = request.extensions.get::<Identity>() else { return Ok(None) };
     identity.principal().await.map_err(|error| {
         Refusal::new(
@@ -29,7 +30,7 @@ async fn logged_in(request: &Parts) -> Answer<Option<(Principal, IpAddr)>> {
 }
 
 /// Parses `User:alice`.
-pub(super) fn principal(text: &str) -> Answer<Principal> {
+pub(super) fn principal(text: &str) -> ApiResult<Principal> {
     let is_valid = |principal: &Principal| {
         principal.kind == Principal::USER
             && !["", "*"].contains(&principal.name.as_str())
@@ -41,12 +42,12 @@ pub(super) fn principal(text: &str) -> Answer<Principal> {
     })
 }
 
-pub(super) fn address(text: &str) -> Answer<IpAddr> {
+pub(super) fn address(text: &str) -> ApiResult<IpAddr> {
     text.parse().map_err(|_| Refusal::new(400, format!("The owner's address {text:?} is not an IP address.")))
 }
 
 impl Author {
-    pub(super) async fn of(request: &Parts) -> Answer<Self> {
+    pub(super) async fn of(request: &Parts) -> ApiResult<Self> {
         let query = Query::<BTreeMap<String, String>>::try_from_uri(&request.uri);
         let Query(query) = query.map_err(|error| Refusal::new(400, error.to_string()))?;
         let own = logged_in(request).await?;
@@ -56,7 +57,8 @@ impl Author {
         Ok(Self(Some((principal(owner)?, address))))
     }
 
-    /// Adds the author to a path for the leader, which sees this worker's address and client certificate.
+    /// Adds the author to the path of a request that is forwarded. The leader would otherwise see only this worker's
+    /// address and client certificate.
     pub(super) fn add_to(&self, path: &str) -> String {
         let Some((principal, address)) = &self.0 else { return path.to_owned() };
         let [principal, address] =
@@ -67,7 +69,7 @@ impl Author {
         )
     }
 
-    pub(super) async fn owner(self, herder: &Herder) -> Answer<Option<Owner>> {
+    pub(super) async fn owner(self, herder: &Herder) -> ApiResult<Option<Owner>> {
         let Some((principal, address)) = self.0 else { return Ok(None) };
         Ok(Some(herder.owners().identify(&principal, address).await?))
     }
@@ -76,12 +78,13 @@ impl Author {
 impl FromRequestParts<Service> for Author {
     type Rejection = Refusal;
 
-    async fn from_request_parts(request: &mut Parts, _: &Service) -> Answer<Self> {
+    async fn from_request_parts(request: &mut Parts, _: &Service) -> ApiResult<Self> {
         Self::of(request).await
     }
 }
 
-/// The user who will see a status. `None` if another service asks for one of its users, whose ACLs are unknown here.
+/// The user who will see a status. `None` if another service asks on behalf of one of its users, whose ACLs are
+/// unknown here.
 pub(super) struct Viewer(Option<Caller>);
 
 impl Viewer {
@@ -97,7 +100,7 @@ impl Viewer {
 impl FromRequestParts<Service> for Viewer {
     type Rejection = Refusal;
 
-    async fn from_request_parts(request: &mut Parts, service: &Service) -> Answer<Self> {
+    async fn from_request_parts(request: &mut Parts, service: &Service) -> ApiResult<Self> {
         let is_service = service.herder.owners().are_checked() && logged_in(request).await?.is_none();
         Ok(Self((!is_service).then(|| request.extensions.get().cloned().unwrap_or_default())))
     }

@@ -16,10 +16,10 @@ impl IntoResponse for Refusal {
 }
 
 /// The result of a handler.
-pub(super) type Answer<T = Json<Value>> = Result<T, Refusal>;
+pub(super) type ApiResult<T = Json<Value>> = Result<T, Refusal>;
 
 /// Parses a request body as JSON.
-pub(super) fn body(bytes: &Bytes) -> Answer<Value> {
+pub(super) fn body(bytes: &Bytes) -> ApiResult<Value> {
     // Kafka Connect responds with 500 to a malformed body.
     serde_json::from_slice(bytes)
         .map_err(|error| Refusal::new(500, format!("the body is not valid JSON: {error}")))

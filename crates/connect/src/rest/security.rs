@@ -26,10 +26,11 @@ pub(crate) fn is_access_setting(name: &str) -> bool {
 pub fn access_settings(worker: &Properties) -> Result<Settings> {
     let mut own: Properties =
         worker.clone().into_iter().filter(|(name, _)| is_access_setting(name)).collect();
-    // As in Kafka, one key with the prefix hides all without it.
+    // As in Kafka, a single key with the prefix `listeners.https.` hides all `ssl.` keys without it.
     if own.keys().any(|name| name.starts_with(HTTPS)) {
         own.retain(|name, _| !name.starts_with("ssl."));
     }
+
     let mut settings =
         Settings::new(crate::Providers::parse(worker)?.resolve_trusted(&own)?).overridden_by(HTTPS);
     match settings.list(EXTENSIONS)[..] {
@@ -55,6 +56,7 @@ pub(crate) fn is_signed(method: &Method, path: &str) -> bool {
     )
 }
 
+/// The middleware that checks the caller's permission on the cluster for each route.
 pub(super) async fn authorize(caller: Caller, request: Request, next: Next) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     let segments: Vec<_> = path.trim_matches('/').split('/').collect();
@@ -70,9 +72,10 @@ pub(super) async fn authorize(caller: Caller, request: Request, next: Next) -> R
         | ["connectors", _, "tasks", _, "status"]
         | ["metrics" | "findings"]
         | ["connector-plugins", ..] => Some(Operation::Describe),
-        // Configurations contain passwords.
+        // All other reads need DescribeConfigs, because configurations contain passwords.
         _ => Some(Operation::DescribeConfigs),
     };
+
     match needed.map_or(Ok(()), |operation| caller.cluster(operation)) {
         Ok(()) => next.run(request).await,
         Err(denied) => denied.into_response(),

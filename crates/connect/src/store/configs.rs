@@ -31,7 +31,6 @@ use crate::release::Release;
 
 /// The target state of a connector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub(crate) enum Target {
     #[default]
     Started,
@@ -44,7 +43,7 @@ pub(crate) enum Target {
 pub(crate) struct RestartRequest {
     /// The request's sequence number.
     pub(crate) number: u64,
-    /// Whether its tasks restart too.
+    /// Whether the connector's tasks restart too.
     pub(crate) include_tasks: bool,
     /// Whether only failed instances restart.
     pub(crate) only_failed: bool,
@@ -55,7 +54,7 @@ pub(crate) struct RestartRequest {
 pub(crate) struct SessionKey {
     /// The key.
     pub(crate) key: Vec<u8>,
-    /// Its creation time, in milliseconds since the epoch.
+    /// The key's creation time, in milliseconds since the epoch.
     pub(crate) created: i64,
 }
 
@@ -74,8 +73,7 @@ pub(crate) struct Snapshot {
     pub(crate) restarts: BTreeMap<String, RestartRequest>,
     /// The task count records: how many transactional ids each connector's tasks may be using.
     pub(crate) fenced: BTreeMap<String, usize>,
-    /// Connectors with new task configs since their task count record. Their previous tasks are not fenced
-    /// yet.
+    /// The connectors with new task configs since their task count record, whose previous tasks are not fenced yet.
     pub(crate) unfenced: BTreeSet<String>,
     /// The latest session key.
     pub(crate) session_key: Option<SessionKey>,
@@ -116,6 +114,7 @@ impl Snapshot {
         self.releases.get(connector).copied()
     }
 
+    /// Makes the connector's current owner the owner of its running tasks too.
     fn apply_owner(&mut self, connector: &str) {
         self.applied_owners.remove(connector);
         self.applied_owners
@@ -132,49 +131,15 @@ impl Snapshot {
                 .map(|(key, value)| (key.clone(), text(value)))
                 .collect()
         });
+
         if let Some(name) = key.strip_prefix("connector-") {
-            self.owners.remove(name);
-            // An owner that cannot be read must not become none, which has the worker's permissions.
-            let unknown =
-                Owner { principal: "unknown".to_owned(), address: [0; 4].into(), has_scram_password: false };
-            let owner = value.and_then(|value| value.get("owner"));
-            let owner = owner.map(|owner| serde_json::from_value(owner.clone()).unwrap_or(unknown));
-            self.owners.extend(owner.map(|owner| (name.to_owned(), owner)));
-            if properties.is_none()
-                || self.applied.get(name).is_none_or(|applied| Some(applied) == properties.as_ref())
-            {
-                self.apply_owner(name);
-            }
-            match properties {
-                Some(properties) => {
-                    let release = value.and_then(|value| Release::parse(value["release"].as_str()?));
-                    self.releases.insert(name.to_owned(), release.unwrap_or(Release::V1_0));
-                    self.connectors.insert(name.to_owned(), properties);
-                }
-                None => {
-                    self.releases.remove(name);
-                    self.connectors.remove(name);
-                    self.tasks.remove(name);
-                    self.applied.remove(name);
-                    self.uncommitted.remove(name);
-                    self.restarts.remove(name);
-                }
-            }
+            self.replay_connector(name, value, properties);
         } else if let Some((name, task)) = key.strip_prefix("task-").and_then(|task| task.rsplit_once('-')) {
             if let (Ok(task), Some(properties)) = (task.parse(), properties) {
                 self.uncommitted.entry(name.to_owned()).or_default().insert(task, properties);
             }
         } else if let Some(name) = key.strip_prefix("commit-") {
-            let count = value.and_then(|value| value["tasks"].as_u64()).unwrap_or(0) as usize;
-            let tasks = self.uncommitted.remove(name).unwrap_or_default();
-            if tasks.keys().copied().eq(0..count) {
-                self.unfenced.insert(name.to_owned());
-                self.apply_owner(name);
-                self.tasks.insert(name.to_owned(), tasks.into_values().collect());
-                self.applied.extend(
-                    self.connectors.get_key_value(name).map(|(name, config)| (name.clone(), config.clone())),
-                );
-            }
+            self.replay_commit(name, value);
         } else if let Some(name) = key.strip_prefix("target-state-") {
             match value.and_then(Target::parse) {
                 Some(target) => drop(self.targets.insert(name.to_owned(), target)),
@@ -188,9 +153,11 @@ impl Snapshot {
         } else if let Some(name) = key.strip_prefix("restart-connector-") {
             if let Some(value) = value {
                 let is = |key: &str| value[key].as_bool().unwrap_or(false);
-                let (number, include_tasks, only_failed) =
-                    (self.offset as u64, is("include-tasks"), is("only-failed"));
-                let request = RestartRequest { number, include_tasks, only_failed };
+                let request = RestartRequest {
+                    number: self.offset as u64,
+                    include_tasks: is("include-tasks"),
+                    only_failed: is("only-failed"),
+                };
                 self.restarts.insert(name.to_owned(), request);
             }
         } else if key == "session-key" {
@@ -198,6 +165,57 @@ impl Snapshot {
                 let key = STANDARD.decode(value["key"].as_str()?).ok()?;
                 Some(SessionKey { key, created: value["creation-timestamp"].as_i64()? })
             });
+        }
+    }
+
+    /// Applies a `connector-N` entry. An entry without properties deletes the connector.
+    fn replay_connector(&mut self, name: &str, value: Option<&Json>, properties: Option<Properties>) {
+        // An owner that cannot be parsed becomes an unknown user. Without an owner, the connector would get the
+        // worker's permissions.
+        self.owners.remove(name);
+        let unknown =
+            Owner { principal: "unknown".to_owned(), address: [0; 4].into(), has_scram_password: false };
+        let owner = value.and_then(|value| value.get("owner"));
+        let owner = owner.map(|owner| serde_json::from_value(owner.clone()).unwrap_or(unknown));
+        self.owners.extend(owner.map(|owner| (name.to_owned(), owner)));
+
+        // Tasks of an outdated configuration keep their previous owner until they are replaced.
+        if properties.is_none()
+            || self.applied.get(name).is_none_or(|applied| Some(applied) == properties.as_ref())
+        {
+            self.apply_owner(name);
+        }
+
+        match properties {
+            Some(properties) => {
+                let release = value.and_then(|value| Release::parse(value["release"].as_str()?));
+                self.releases.insert(name.to_owned(), release.unwrap_or(Release::V1_0));
+                self.connectors.insert(name.to_owned(), properties);
+            }
+            None => {
+                self.releases.remove(name);
+                self.connectors.remove(name);
+                self.tasks.remove(name);
+                self.applied.remove(name);
+                self.uncommitted.remove(name);
+                self.restarts.remove(name);
+            }
+        }
+    }
+
+    /// Applies a `commit-N` entry, which puts the connector's new task configs into effect if they are complete.
+    fn replay_commit(&mut self, name: &str, value: Option<&Json>) {
+        let count = value.and_then(|value| value["tasks"].as_u64()).unwrap_or(0) as usize;
+        let tasks = self.uncommitted.remove(name).unwrap_or_default();
+        if !tasks.keys().copied().eq(0..count) {
+            return;
+        }
+
+        self.unfenced.insert(name.to_owned());
+        self.apply_owner(name);
+        self.tasks.insert(name.to_owned(), tasks.into_values().collect());
+        if let Some(config) = self.connectors.get(name) {
+            self.applied.insert(name.to_owned(), config.clone());
         }
     }
 }
@@ -213,7 +231,7 @@ impl Target {
     }
 
     fn json(self) -> Json {
-        // Workers of older versions know only the first field.
+        // Older workers of Apache Kafka know only the field `state`, which has no value for a stopped connector.
         let (old, new) = match self {
             Self::Started => ("STARTED", "STARTED"),
             Self::Paused => ("PAUSED", "PAUSED"),
@@ -311,15 +329,13 @@ impl Configs {
         Ok(Self { state, log: open(replay).await? })
     }
 
+    /// Returns an empty state, and the callback that applies entries to it.
     fn replayed() -> (watch::Sender<Arc<Snapshot>>, Replay) {
         let (state, _) = watch::channel(Arc::default());
         let replayed = state.clone();
         let replay = Arc::new(move |key: &Bytes, value: Option<&Bytes>| {
-            let (Ok(key), value) =
-                (std::str::from_utf8(key), value.and_then(|value| serde_json::from_slice(value).ok()))
-            else {
-                return;
-            };
+            let Ok(key) = std::str::from_utf8(key) else { return };
+            let value = value.and_then(|value| serde_json::from_slice(value).ok());
             replayed
                 .send_modify(|state: &mut Arc<Snapshot>| Arc::make_mut(state).replay(key, value.as_ref()));
         });
@@ -420,7 +436,7 @@ mod tests {
         let mut replay = |key: &str, value: Json| {
             state.replay(key, Some(&value).filter(|value| !value.is_null()));
             [&state.owners, &state.applied_owners]
-                .map(|all| all.get("c").map_or("none", |one| &one.principal).to_owned())
+                .map(|all| all.get("c").map_or("none", |owner| &owner.principal).to_owned())
         };
         let config = |topics, owner| json!({"properties": {"topics": topics}, "owner": {"principal": owner, "address": "::1"}});
         let commit = json!({"tasks": 0});

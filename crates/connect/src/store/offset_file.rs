@@ -55,6 +55,7 @@ impl FileLog {
         let mut name = self.path.file_name().unwrap_or_default().to_owned();
         name.push(".new");
         let new = folder.join(name);
+
         let mut file = std::fs::File::create(&new)?;
         file.write_all(&serialize(entries))?;
         file.sync_all()?;
@@ -74,6 +75,8 @@ impl Log for FileLog {
                 None => changed.remove(key),
             };
         }
+
+        // Memory changes only once the file is durable, so that a failed write leaves the previous offsets in effect.
         self.write(&changed).map_err(|error| {
             Error::retriable(format!("the offsets in {} cannot be written: {error}", self.path.display()))
         })?;
@@ -116,7 +119,7 @@ fn serialize(entries: &BTreeMap<Bytes, Bytes>) -> Bytes {
 /// Returns `None` if the bytes are not an offsets file.
 fn parse(mut file: Bytes) -> Option<BTreeMap<Bytes, Bytes>> {
     take(&mut file, MAP_HEAD)?;
-    // Load factor, threshold, `77 08`, buckets.
+    // Skips the load factor, the threshold, the marker `77 08` and the bucket count.
     (file.len() >= 18).then(|| file.advance(14))?;
     let size = file.get_u32();
     let mut entries = BTreeMap::new();
@@ -133,7 +136,7 @@ fn take(file: &mut Bytes, expect: &[u8]) -> Option<()> {
     file.starts_with(expect).then(|| file.advance(expect.len()))
 }
 
-/// An array, or null.
+/// Reads a byte array or a null. The outer `None` means that the file is malformed.
 fn array(file: &mut Bytes) -> Option<Option<Bytes>> {
     if take(file, &[NULL]).is_some() {
         return Some(None);

@@ -21,8 +21,8 @@ type ByConnector = Arc<Mutex<HashMap<String, StoredOffsets>>>;
 pub(crate) struct Offsets {
     state: ByConnector,
     log: Arc<dyn Log>,
-    /// The worker's runtime, on which the log's clients run. Each task has a separate one.
-    home: tokio::runtime::Handle,
+    /// The worker's runtime, on which the log's clients run. Each task has a separate runtime.
+    worker_runtime: tokio::runtime::Handle,
 }
 
 fn of(state: &ByConnector, connector: &str) -> StoredOffsets {
@@ -34,7 +34,7 @@ impl Offsets {
     /// Creates the store on the log that `open` returns. The current runtime must outlive it.
     pub(crate) fn new(open: impl FnOnce(Replay) -> Box<dyn Log>) -> Self {
         let (state, replay) = Self::replayed();
-        Self { state, log: open(replay).into(), home: tokio::runtime::Handle::current() }
+        Self { state, log: open(replay).into(), worker_runtime: tokio::runtime::Handle::current() }
     }
 
     /// Like [`Self::new`], for a log that opens asynchronously.
@@ -43,7 +43,7 @@ impl Offsets {
     /// Those of `open`.
     pub(crate) async fn open(open: impl AsyncFnOnce(Replay) -> Result<Box<dyn Log>>) -> Result<Self> {
         let (state, replay) = Self::replayed();
-        Ok(Self { state, log: open(replay).await?.into(), home: tokio::runtime::Handle::current() })
+        Ok(Self { state, log: open(replay).await?.into(), worker_runtime: tokio::runtime::Handle::current() })
     }
 
     fn replayed() -> (ByConnector, Replay) {
@@ -71,11 +71,11 @@ impl Offsets {
         offsets.into_iter().map(entry).collect()
     }
 
-    async fn at_home<T: Send + 'static>(
+    async fn on_worker_runtime<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
-        let result = self.home.spawn(work).await;
+        let result = self.worker_runtime.spawn(work).await;
         result.unwrap_or_else(|_| Err(Error::retriable("the worker is shutting down")))
     }
 }
@@ -84,13 +84,13 @@ impl Offsets {
 impl OffsetStore for Offsets {
     async fn read(&self, connector: &str) -> Result<StoredOffsets> {
         let log = self.log.clone();
-        self.at_home(async move { log.catch_up().await }).await?;
+        self.on_worker_runtime(async move { log.catch_up().await }).await?;
         Ok(of(&self.state, connector))
     }
 
     async fn store(&self, connector: &str, offsets: Vec<SourceOffset>) -> Result<()> {
         let (log, entries) = (self.log.clone(), self.entries(connector, offsets));
-        self.at_home(async move { log.append(entries).await }).await
+        self.on_worker_runtime(async move { log.append(entries).await }).await
     }
 
     fn records(&self, connector: &str, offsets: Vec<SourceOffset>) -> Vec<Record> {

@@ -4,8 +4,8 @@
 //! status-connector-N, status-task-N-i   {"state", "trace", "worker_id", "generation", "version"}
 //! status-topic-T:connector-N            {"topic": {"name", "connector", "task", "discoverTimestamp"}}
 //! ```
-//! A task's status may also have `"warnings": [{"message", "count", "lossy"}]` and `"findings"`, a list of [`Finding`]. A
-//! connector's may have the latter. Apache Kafka's workers ignore both.
+//! A task's status may also have `"warnings": [{"message", "count", "lossy"}]` and `"findings"`, a list of
+//! [`Finding`]. A connector's status may have `"findings"` too. Apache Kafka's workers ignore both fields.
 
 mod lone_worker;
 
@@ -24,11 +24,11 @@ use crate::warnings::Warning;
 
 /// The status store: the current statuses and their log.
 pub(crate) struct Statuses {
-    state: Arc<RwLock<Known>>,
+    state: Arc<RwLock<StoredStatuses>>,
     log: Box<dyn Log>,
 }
 
-/// What a status has beyond Apache Kafka's fields.
+/// The warnings and findings that a status has in addition to Apache Kafka's fields.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Remarks {
     pub(crate) warnings: Vec<Warning>,
@@ -45,16 +45,16 @@ impl Remarks {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct StoredStatuses {
     connectors: BTreeMap<String, Status>,
     tasks: BTreeMap<TaskId, Status>,
     remarks: BTreeMap<TaskId, Remarks>,
     connector_remarks: BTreeMap<String, Remarks>,
-    /// By connector.
+    /// The active topics, by connector.
     topics: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl Known {
+impl StoredStatuses {
     fn replay(&mut self, key: &str, value: Option<&Json>) {
         if let Some(name) = key.strip_prefix("status-connector-") {
             match value.map(Remarks::parse) {
@@ -140,8 +140,9 @@ impl Statuses {
         Ok(Self { state, log: open(replay).await? })
     }
 
-    fn replayed() -> (Arc<RwLock<Known>>, Replay) {
-        let state: Arc<RwLock<Known>> = Arc::default();
+    /// Returns an empty state, and the callback that applies entries to it.
+    fn replayed() -> (Arc<RwLock<StoredStatuses>>, Replay) {
+        let state: Arc<RwLock<StoredStatuses>> = Arc::default();
         let replayed = state.clone();
         let replay = Arc::new(move |key: &Bytes, value: Option<&Bytes>| {
             let Ok(key) = std::str::from_utf8(key) else { return };
@@ -151,46 +152,47 @@ impl Statuses {
         (state, replay)
     }
 
-    fn look<T>(&self, look: impl FnOnce(&Known) -> T) -> T {
-        look(&self.state.read())
+    fn with_state<T>(&self, with_state: impl FnOnce(&StoredStatuses) -> T) -> T {
+        with_state(&self.state.read())
     }
 
     /// Returns a connector's status.
     pub(crate) fn connector(&self, name: &str) -> Option<Status> {
-        self.look(|known| known.connectors.get(name).cloned())
+        self.with_state(|known| known.connectors.get(name).cloned())
     }
 
     /// Returns all connectors that have a status, or whose tasks have one.
     pub(crate) fn connectors(&self) -> BTreeSet<String> {
-        let tasks = |known: &Known| known.tasks.keys().map(|id| id.connector.clone()).collect::<Vec<_>>();
-        self.look(|known| known.connectors.keys().cloned().chain(tasks(known)).collect())
+        let tasks =
+            |known: &StoredStatuses| known.tasks.keys().map(|id| id.connector.clone()).collect::<Vec<_>>();
+        self.with_state(|known| known.connectors.keys().cloned().chain(tasks(known)).collect())
     }
 
     /// Returns the statuses of a connector's tasks.
     pub(crate) fn tasks(&self, name: &str) -> BTreeMap<usize, Status> {
-        let mine =
+        let of_connector =
             |(id, status): (&TaskId, &Status)| (id.connector == name).then(|| (id.task, status.clone()));
-        self.look(|known| known.tasks.iter().filter_map(mine).collect())
+        self.with_state(|known| known.tasks.iter().filter_map(of_connector).collect())
     }
 
     /// Returns a task's status.
     pub(crate) fn task(&self, id: &TaskId) -> Option<Status> {
-        self.look(|known| known.tasks.get(id).cloned())
+        self.with_state(|known| known.tasks.get(id).cloned())
     }
 
     /// Returns the warnings and findings in a task's status.
     pub(crate) fn remarks(&self, id: &TaskId) -> Remarks {
-        self.look(|known| known.remarks.get(id).cloned().unwrap_or_default())
+        self.with_state(|known| known.remarks.get(id).cloned().unwrap_or_default())
     }
 
     /// Returns the findings in a connector's status.
     pub(crate) fn connector_remarks(&self, name: &str) -> Remarks {
-        self.look(|known| known.connector_remarks.get(name).cloned().unwrap_or_default())
+        self.with_state(|known| known.connector_remarks.get(name).cloned().unwrap_or_default())
     }
 
     /// Returns a connector's active topics.
     pub(crate) fn topics(&self, name: &str) -> Vec<String> {
-        self.look(|known| known.topics.get(name).into_iter().flatten().cloned().collect())
+        self.with_state(|known| known.topics.get(name).into_iter().flatten().cloned().collect())
     }
 
     /// Writes the statuses of connectors and tasks in one batch. `None` deletes a status.

@@ -15,11 +15,11 @@ use crate::worker::{WorkerConfig, consumer_options, make_topic, producer_options
 /// The settings with which the topic is created if it does not exist.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicSettings {
-    /// Its name.
+    /// The topic's name.
     pub(crate) topic: String,
-    /// Its partition count.
+    /// The topic's partition count.
     pub(crate) partitions: i32,
-    /// Its replication factor.
+    /// The topic's replication factor.
     pub(crate) replication_factor: i16,
 }
 
@@ -66,6 +66,7 @@ impl TopicLog {
         let producer = producer.build().await?;
         let admin = Admin::of(producer.cluster().clone());
         settings.create(&admin).await?;
+
         let options = consumer_options(worker, &none, "", "connect-store")?;
         let reader =
             Reader::start(options, &settings.topic, Box::new(move |_, key, value| replay(key, value)))
@@ -90,6 +91,7 @@ impl Log for TopicLog {
             let record = Record { key: Some(key), value, ..Record::new(self.topic.clone()) };
             deliveries.push(self.producer.send(record).await?);
         }
+
         let mut ends = Positions::new();
         for delivery in deliveries {
             let metadata = delivery.await?;
@@ -99,14 +101,15 @@ impl Log for TopicLog {
     }
 
     async fn catch_up(&self) -> Result<()> {
-        let topic = self.producer.cluster();
-        let deadline = tokio::time::Instant::now() + topic.options().api_timeout;
-        let found = topic.topic(&self.topic, false, deadline).await?;
-        let asked = found.partitions.iter().map(|row| {
+        let cluster = self.producer.cluster();
+        let deadline = tokio::time::Instant::now() + cluster.options().api_timeout;
+        let found = cluster.topic(&self.topic, false, deadline).await?;
+        let latest = found.partitions.iter().map(|row| {
             (TopicPartition { topic: self.topic.clone(), partition: row.index }, OffsetSpec::Latest)
         });
-        let asked: Vec<_> = asked.collect();
-        let listed = self.admin.list_offsets(&asked).await;
+        let latest: Vec<_> = latest.collect();
+
+        let listed = self.admin.list_offsets(&latest).await;
         let mut ends = Positions::new();
         for (partition, listed) in listed? {
             ends.insert(partition, listed?.offset.0);

@@ -1,6 +1,6 @@
 //! `TimestampNowField`, `TopicNameToField` and `ExtractNestedField` of kafka-connect-transform-common. Each sets fields to one value.
 
-use super::schema_cache::{Rebuilt, with_fields};
+use super::schema_cache::{SchemaCache, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Schema, SchemaAndValue, SchemaRef, Struct, Value};
@@ -35,7 +35,7 @@ pub(super) fn make_nested(config: &Config, part: Part) -> Result<Box<dyn Transfo
 }
 
 fn make(part: Part, names: Vec<String>, source: Source) -> Result<Box<dyn Transform>> {
-    Ok(Box::new(AddField { part, names, source, schemas: Rebuilt::default() }))
+    Ok(Box::new(AddField { part, names, source, schemas: SchemaCache::default() }))
 }
 
 enum Source {
@@ -83,7 +83,7 @@ struct AddField {
     part: Part,
     names: Vec<String>,
     source: Source,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
 }
 
 const PURPOSE: &str = "field insertion";
@@ -93,6 +93,7 @@ impl Transform for AddField {
         if self.part.of(&mut record).value.is_null() {
             return Ok(Some(record));
         }
+
         let data = std::mem::take(self.part.of(&mut record));
         let added = self.source.value(&record.topic, &data)?;
         *self.part.of(&mut record) = match data.schema {
@@ -109,6 +110,7 @@ impl Transform for AddField {
                     let new = self.names.iter().map(|name| (name.as_str().into(), field.clone()));
                     Ok(Schema { optional: schema.optional, ..with_fields(schema, old.chain(new)) })
                 })?);
+
                 for (name, value) in old.iter().filter(|(name, _)| !self.names.iter().any(|own| own == name))
                 {
                     new.put(name, value.clone())?;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::regex_router::Rename;
-use super::schema_cache::Rebuilt;
+use super::schema_cache::SchemaCache;
 use super::{Part, Transform, is_envelope, require_struct};
 use crate::config::Importance::{High, Low};
 use crate::config::{Config, ConfigKey, Type, Validator};
@@ -90,7 +90,7 @@ struct Router {
     identifier: Option<Rename>,
     key_field: Option<Arc<str>>,
     is_avro: bool,
-    /// By original topic; `None` if it is not routed.
+    /// The routes, by original topic. The entry is `None` for a topic that is not routed.
     routes: HashMap<Arc<str>, Option<Route>>,
 }
 
@@ -98,14 +98,15 @@ struct Route {
     topic: Arc<str>,
     namespace: String,
     identifier: String,
-    key: Rebuilt,
-    envelope: Rebuilt,
+    key: SchemaCache,
+    envelope: SchemaCache,
 }
 
 impl Router {
     fn route(&self, original: &str) -> Result<Option<Route>> {
         let Some(topic) = self.topic.of(original)?.filter(|topic| !topic.is_empty()) else { return Ok(None) };
         let identifier = self.identifier.as_ref().map(|rename| rename.of(original)).transpose()?.flatten();
+
         let is_allowed = |c: char| !self.is_avro || c.is_ascii_alphanumeric() || c == '.';
         let namespace: String = topic.chars().map(|c| if is_allowed(c) { c } else { '_' }).collect();
         let prefix =
@@ -114,8 +115,8 @@ impl Router {
             topic: topic.into(),
             namespace: format!("{prefix}{namespace}"),
             identifier: identifier.unwrap_or_else(|| original.to_owned()),
-            key: Rebuilt::default(),
-            envelope: Rebuilt::default(),
+            key: SchemaCache::default(),
+            envelope: SchemaCache::default(),
         }))
     }
 }
@@ -134,6 +135,7 @@ impl Route {
                     .kind;
             Ok(Schema { kind, ..old.clone() }.named(format!("{}.Key", self.namespace)))
         })?;
+
         let mut values = key.into_values();
         values.extend(field.map(|_| self.identifier.as_str().into()));
         Struct::of(schema, values)
@@ -150,6 +152,7 @@ impl Route {
             let kind = Schema::structure(old.fields().iter().map(field)).kind;
             Ok(Schema { kind, ..old.clone() }.named(format!("{}.Envelope", self.namespace)))
         })?;
+
         let values =
             schema.fields().iter().zip(envelope.into_values()).map(|((name, schema), value)| match value {
                 Value::Struct(row) if ROWS.contains(&&**name) => {
@@ -167,6 +170,7 @@ impl Transform for Router {
             self.routes.insert(record.topic.clone(), self.route(&record.topic)?);
         }
         let Some(Some(route)) = self.routes.get_mut(&record.topic) else { return Ok(Some(record)) };
+
         record.topic = route.topic.clone();
         record.key = match record.key.value {
             Value::Null => SchemaAndValue::NULL,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 
 use super::extract_field::{DEFAULTS, or_default};
-use super::schema_cache::{Rebuilt, with_fields};
+use super::schema_cache::{SchemaCache, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Kind, Schema, SchemaRef, Struct, Value};
@@ -33,6 +33,7 @@ pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
             config.list("spec").join(", ")
         ))
     };
+
     let (mut fields, mut whole) = (BTreeMap::new(), None);
     for entry in config.list("spec") {
         let (name, target) = match entry.rsplit_once(':') {
@@ -46,12 +47,14 @@ pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
             None => whole = Some(target),
         }
     }
-    if whole.is_some() && !fields.is_empty() || whole.is_some() && config.list("spec").len() > 1 {
+
+    if whole.is_some() && (!fields.is_empty() || config.list("spec").len() > 1) {
         return Err(wrong("Cast transformations that specify a type to cast the entire value to may ONLY specify a single cast in their spec".to_owned()));
     }
+
     let defaults = config.boolean("replace.null.with.default");
     let warnings = config.warnings().clone();
-    Ok(Box::new(Cast { part, fields, whole, defaults, schemas: Rebuilt::default(), warnings }))
+    Ok(Box::new(Cast { part, fields, whole, defaults, schemas: SchemaCache::default(), warnings }))
 }
 
 fn kind(name: &str) -> Option<Kind> {
@@ -73,12 +76,13 @@ struct Cast {
     fields: BTreeMap<String, Kind>,
     whole: Option<Kind>,
     defaults: bool,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
     warnings: Warnings,
 }
 
 impl Cast {
-    /// Like [`cast`], but warns of a whole number that a `float64` changes. That is no error even with `strict`, as in Kafka.
+    /// Like [`cast`], but warns if a cast to `float64` rounds a whole number. As in Kafka, the rounding is no error,
+    /// even with `strict`.
     fn cast_part(&self, name: &str, value: &Value, to: &Kind) -> Result<Value> {
         let is_rounded = match value {
             _ if *to != Kind::Float64 => false,
@@ -109,12 +113,14 @@ fn cast(value: &Value, to: &Kind) -> Result<Value> {
             value.kind()
         )));
     }
+
     if *to == Kind::String {
         return Ok(Value::String(match value {
             Value::Bytes(bytes) => base64::engine::general_purpose::STANDARD.encode(bytes),
             other => other.to_string(),
         }));
     }
+
     let wrong = |why: &str| Error::data(format!("cannot cast {} to {to}: {why}", value.kind()));
     let number = Number::of(value, to).ok_or_else(|| match value.as_str() {
         Some(text) => wrong(&format!("{text} is not a number of this type")),
@@ -186,6 +192,7 @@ impl Transform for Cast {
         if data.value.is_null() {
             return Ok(Some(record));
         }
+
         if let Some(to) = &self.whole {
             data.value = self.cast_part("the whole key or value", &data.value, to)?;
             if let Some(schema) = &data.schema {
@@ -193,6 +200,7 @@ impl Transform for Cast {
             }
             return Ok(Some(record));
         }
+
         let value = std::mem::take(&mut data.value);
         let Some(schema) = &data.schema else {
             let mut map = require_map(value, PURPOSE)?;
@@ -205,6 +213,7 @@ impl Transform for Cast {
             data.value = Value::Map(map);
             return Ok(Some(record));
         };
+
         let made = self.schemas.of(schema, |schema| {
             let fields = schema.fields().iter().map(|(name, field)| match self.fields.get(&**name) {
                 Some(to) => Ok((name.clone(), SchemaRef::from(cast_schema(field, to)?))),
@@ -215,6 +224,7 @@ impl Transform for Cast {
                 ..with_fields(schema, fields.collect::<Result<Vec<_>>>()?)
             })
         })?;
+
         let value = require_struct(value, PURPOSE)?;
         let values = value.schema().fields().iter().zip(value.values()).map(|((name, schema), value)| {
             let value = or_default(value, schema, self.defaults);

@@ -87,7 +87,8 @@ impl Chain {
     }
 }
 
-/// Returns the alias of the first transform for whose class and settings `holds` is true. A plugin's transform may do anything.
+/// Returns the alias of the first transform for whose class and settings `holds` is true. An unknown transform, or
+/// that of a plugin, always matches, because it may do anything.
 fn find_transform(properties: &Properties, holds: impl Fn(&str, &Properties) -> bool) -> Option<String> {
     aliases(properties, "transforms").into_iter().find(|alias| {
         let own = below(properties, &format!("transforms.{alias}."));
@@ -116,8 +117,8 @@ pub(crate) fn may_change_keys(properties: &Properties) -> bool {
     find_transform(properties, |class, _| class.ends_with("Key")).is_some()
 }
 
-/// Returns the alias of a transform after which a table's topic may have other keys than the table has rows: it routes records, drops
-/// some, keeps deleted rows, or gives a row another key each time.
+/// Returns the alias of a transform after which the keys in a table's topic may no longer match the table's rows. Such
+/// a transform routes records, drops some, keeps deleted rows, or gives a row a different key each time.
 pub(crate) fn filter_or_router(properties: &Properties) -> Option<String> {
     const FILTERS: [&str; 5] =
         ["Filter", "Drop$", "TombstoneHandler", "DebeziumTransform", "UnwrapFromEnvelope"];
@@ -130,7 +131,7 @@ pub(crate) fn filter_or_router(properties: &Properties) -> Option<String> {
     })
 }
 
-/// The names in a list such as `transforms=mask,route`.
+/// Returns the names in a list such as `transforms=mask,route`.
 fn aliases(properties: &Properties, key: &str) -> Vec<String> {
     let names = properties.get(key).map(String::as_str).unwrap_or_default().split(',');
     names.map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
@@ -165,6 +166,7 @@ fn extracted_field(properties: &Properties, alias: &str) -> Option<String> {
     own.get("field")?.trim().split('.').next().map(str::to_owned)
 }
 
+/// Creates the transform with this alias. `next` is the alias of the transform that follows it.
 fn link(properties: &Properties, alias: &str, next: Option<&String>, warnings: &Warnings) -> Result<Link> {
     let prefix = format!("transforms.{alias}.");
     let mut own = below(properties, &prefix);
@@ -173,6 +175,7 @@ fn link(properties: &Properties, alias: &str, next: Option<&String>, warnings: &
     let class = common.string("type");
     let plugin = TransformPlugin::find(class).ok_or_else(|| not_found(class, &prefix))?;
     own.insert(TYPE.name.to_owned(), plugin.class.to_owned());
+
     if let Some(field) = next.and_then(|next| extracted_field(properties, next))
         && !plugin.is_external()
     {
@@ -181,6 +184,7 @@ fn link(properties: &Properties, alias: &str, next: Option<&String>, warnings: &
     let transform = plugin
         .make_with_warnings(&own, warnings)
         .map_err(|error| with_prefix(error, &prefix, &[plugin.keys]))?;
+
     let predicate = match common.string("predicate") {
         "" => None,
         name => Some(predicate(properties, name, &prefix)?),
@@ -227,6 +231,7 @@ pub(crate) fn check_chain(validation: &mut Validation) {
         let found = plugin.map(|plugin| (plugin.class, plugin.keys));
         let all = TransformPlugin::all().map(|plugin| plugin.class.to_owned()).collect();
         check_link(validation, &prefix, ["Transforms", "Transformation", &alias], APPLIED, found, all);
+
         let name = properties
             .get(&format!("{prefix}predicate"))
             .map(|name| name.trim().to_owned())
@@ -234,12 +239,15 @@ pub(crate) fn check_chain(validation: &mut Validation) {
         if let Some(name) = name.as_ref().filter(|name| !aliases(&properties, "predicates").contains(name)) {
             validation.error(&format!("{prefix}predicate"), unknown_predicate(name, &prefix).to_string());
         }
-        // The transform checks its values together. That of a plugin does so when the task starts its process.
+
+        // Creating the transform checks its values together. A plugin's transform is checked only when the task starts
+        // its process.
         let plugin = plugin.filter(|plugin| !plugin.is_external());
         if let Some(error) = plugin.and_then(|plugin| plugin.make(&below(&properties, &prefix)).err()) {
-            judge(validation, &prefix, &error, plugin.map_or(&[], |plugin| plugin.keys));
+            add_transform_error(validation, &prefix, &error, plugin.map_or(&[], |plugin| plugin.keys));
         }
     }
+
     for alias in aliases(&properties, "predicates") {
         let prefix = format!("predicates.{alias}.");
         let class = properties.get(&format!("{prefix}type"));
@@ -251,10 +259,10 @@ pub(crate) fn check_chain(validation: &mut Validation) {
 }
 
 /// Attaches a transform's own error to its `type` key, unless one of its keys already has an error.
-fn judge(validation: &mut Validation, prefix: &str, error: &Error, keys: &[ConfigKey]) {
-    let wrong =
+fn add_transform_error(validation: &mut Validation, prefix: &str, error: &Error, keys: &[ConfigKey]) {
+    let has_error =
         validation.configs.iter().any(|info| info.name.starts_with(prefix) && !info.errors.is_empty());
-    if !wrong {
+    if !has_error {
         let error = with_prefix(error.clone(), prefix, &[keys]);
         validation.error(&format!("{prefix}type"), error.to_string());
     }
@@ -276,6 +284,7 @@ fn check_link(
         validation.check_as(format!("{prefix}{}", key.name), key, Some(group.clone()), order);
     }
     validation.recommend(&format!("{prefix}type"), all);
+
     let name = |key: &str| format!("{prefix}{key}");
     for info in &mut validation.configs {
         if info.name == name("type") {

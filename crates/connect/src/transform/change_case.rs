@@ -1,6 +1,6 @@
 //! `ChangeCase` and `ChangeTopicCase` of kafka-connect-transform-common, which convert names between naming conventions.
 
-use super::schema_cache::{Rebuilt, with_fields};
+use super::schema_cache::{SchemaCache, with_fields};
 use super::{Part, Transform, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Kind, Schema, SchemaAndValue, SchemaRef, Struct, Value};
@@ -20,7 +20,7 @@ const fn key(name: &'static str, doc: &'static str) -> ConfigKey {
 pub(super) const KEYS: &[ConfigKey] =
     &[key("from", "The convention of the names."), key("to", "The convention to convert them to.")];
 
-/// With [`Part::Record`], it converts the topic name.
+/// Creates `ChangeCase`, or with [`Part::Record`] `ChangeTopicCase`, which converts the topic name.
 pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
     let [from, to] = ["from", "to"].map(|name| {
         let (case, separator) = config.string(name).split_once('_').unwrap_or_default();
@@ -31,13 +31,13 @@ pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
         };
         Convention { is_upper: case == "UPPER", separator }
     });
-    Ok(Box::new(ChangeCase { part, conversion: Conversion { from, to }, schemas: Rebuilt::default() }))
+    Ok(Box::new(ChangeCase { part, conversion: Conversion { from, to }, schemas: SchemaCache::default() }))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Convention {
     is_upper: bool,
-    /// `None` for camel case.
+    /// The character between words, or `None` for camel case.
     separator: Option<char>,
 }
 
@@ -52,6 +52,7 @@ impl Conversion {
         if from == to {
             return name.to_owned();
         }
+
         let (mut converted, mut is_word_start) = (String::with_capacity(name.len() + 4), false);
         for (index, letter) in name.char_indices() {
             let is_separator = Some(letter) == from.separator;
@@ -137,7 +138,7 @@ fn with_schema(value: Value, schema: &SchemaRef) -> Result<Value> {
 struct ChangeCase {
     part: Part,
     conversion: Conversion,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
 }
 
 impl Transform for ChangeCase {

@@ -11,7 +11,8 @@ use crate::error::{Error, Result};
 pub struct DateFormat {
     pattern: String,
     compiled: SimplePattern,
-    /// Whether a text such as `45.844195` has shown that the input has decimal places. Java writes 844 ms as `45.000844`.
+    /// Whether a text such as `45.844195` has shown that the pattern's `S` stands for decimal places. In Java it
+    /// stands for a count of milliseconds, so that 844 ms are written as `45.000844`.
     has_fractions: AtomicBool,
 }
 
@@ -36,7 +37,7 @@ impl DateFormat {
         Ok(Self { pattern: pattern.to_owned(), compiled, has_fractions: AtomicBool::new(false) })
     }
 
-    /// Formats a timestamp. One beyond the calendar is written as its number.
+    /// Formats a timestamp. A timestamp beyond the calendar's range is written as its number.
     pub fn format(&self, ms: i64) -> String {
         self.compiled.format(ms).unwrap_or_else(|| ms.to_string())
     }

@@ -1,6 +1,6 @@
 //! Iceberg's `DebeziumTransform`: replaces a change event with its row, and describes the change in the field `_cdc`.
 
-use super::schema_cache::{Rebuilt, with_fields};
+use super::schema_cache::{SchemaCache, with_fields};
 use super::{Part, Transform};
 use crate::config::{Config, ConfigKey, Importance, Type};
 use crate::data::{Schema, SchemaAndValue, SchemaRef, Struct, Value};
@@ -20,17 +20,18 @@ const FIELDS: [&str; 6] = ["op", "ts", "offset", "source", "target", "key"];
 
 pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
     let pattern = config.string("cdc.target.pattern").to_owned();
-    Ok(Box::new(DebeziumTransform { pattern, schemas: Rebuilt::default(), key_schema: None }))
+    Ok(Box::new(DebeziumTransform { pattern, schemas: SchemaCache::default(), key_schema: None }))
 }
 
 struct DebeziumTransform {
     pattern: String,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
     /// The key's schema in the cached output schema.
     key_schema: Option<SchemaRef>,
 }
 
 impl DebeziumTransform {
+    /// Returns the row with the field `_cdc` added. `metadata` has the values of [`FIELDS`].
     fn extend(
         &mut self,
         row: &Struct,
@@ -38,8 +39,9 @@ impl DebeziumTransform {
         metadata: [Value; 6],
     ) -> Result<Struct> {
         if self.key_schema != *key_schema {
-            (self.key_schema, self.schemas) = (key_schema.clone(), Rebuilt::default());
+            (self.key_schema, self.schemas) = (key_schema.clone(), SchemaCache::default());
         }
+
         let schema = self.schemas.of(row.schema(), |schema| {
             let types = [
                 Schema::string(),
@@ -54,6 +56,7 @@ impl DebeziumTransform {
             let fields = schema.fields().iter().map(|(name, field)| (name.clone(), field.clone()));
             Ok(with_fields(schema, fields.chain([(CDC.into(), cdc.into())])))
         })?;
+
         let cdc = schema.fields().get(CDC).expect("it was just added");
         let cdc = Struct::of(cdc.clone(), metadata.into_iter().take(cdc.fields().len()).collect())?;
         Struct::of(schema, row.values().iter().cloned().chain([cdc.into()]).collect())
@@ -66,6 +69,7 @@ impl Transform for DebeziumTransform {
         if event.is_null() {
             return Ok(Some(record));
         }
+
         let invalid = || Error::data("the value is not a change event of Debezium for a single row");
         let (operation, row) = match event.field("op").and_then(Value::as_str) {
             Some("c" | "r") => ("I", event.field("after")),
@@ -73,6 +77,7 @@ impl Transform for DebeziumTransform {
             Some("d") => ("D", event.field("before")),
             _ => return Err(invalid()),
         };
+
         let source = |name| event.field("source")?.field(name)?.as_str();
         let (database, table) = source("schema").or(source("db")).zip(source("table")).ok_or_else(invalid)?;
         let time = event.field("ts_ms").and_then(Value::as_i64).ok_or_else(invalid)?;
@@ -87,6 +92,7 @@ impl Transform for DebeziumTransform {
                 record.key.value.clone(),
             ]
         };
+
         record.value = match row {
             Some(Value::Struct(row)) => {
                 self.extend(row, &record.key.schema, metadata(Value::Timestamp(time)))?.into()

@@ -1,6 +1,6 @@
 //! Confluent's `Drop`: sets the key or the value to null.
 
-use super::schema_cache::Rebuilt;
+use super::schema_cache::SchemaCache;
 use super::{Part, Transform};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::Value;
@@ -20,14 +20,14 @@ pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
     Ok(Box::new(DropPart {
         part,
         behavior: config.string("schema.behavior").to_owned(),
-        schemas: Rebuilt::default(),
+        schemas: SchemaCache::default(),
     }))
 }
 
 struct DropPart {
     part: Part,
     behavior: String,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
 }
 
 impl Transform for DropPart {

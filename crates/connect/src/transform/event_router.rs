@@ -127,7 +127,7 @@ impl EventRouter {
         Ok(expanded.unwrap_or(payload))
     }
 
-    /// A struct of the payload and the additional columns.
+    /// Returns a struct of the payload and the additional columns.
     fn envelope(
         &self,
         row: &Struct,
@@ -139,6 +139,7 @@ impl EventRouter {
             Some(Err(name)) => format!("{route}.{name}"),
             None => route.to_owned(),
         };
+
         let (schemas, values): (Vec<(&str, Option<SchemaRef>)>, _) =
             fields.into_iter().map(|(name, data)| ((name, data.schema), data.value)).unzip();
         let mut schema =
@@ -150,6 +151,7 @@ impl EventRouter {
         Ok(Struct::of(schema.into(), values)?.into())
     }
 
+    /// Turns a record into the event that this outbox row holds.
     fn event(
         &self,
         mut record: ConnectRecord,
@@ -163,10 +165,13 @@ impl EventRouter {
         })?;
         record.topic = self.topic.of(route)?.as_deref().unwrap_or(route).into();
         record.key = column(row, config.string("table.field.event.key"))?;
-        let own_time =
+
+        let event_time =
             config.optional("table.field.event.timestamp").map(|name| millis(&column(row, name)?, name));
-        (record.timestamp, record.partition) = (own_time.transpose()?.flatten().or(changed_at), None);
+        record.timestamp = event_time.transpose()?.flatten().or(changed_at);
+        record.partition = None;
         record.headers.add("id", column(row, config.string("table.field.event.id"))?);
+
         let mut fields = vec![("payload", self.payload(row)?)];
         let is_strict = config.boolean("table.fields.additional.error.on.missing");
         for additional in
@@ -179,6 +184,7 @@ impl EventRouter {
                 Place::Partition => record.partition = int32(&data, &additional.column)?,
             }
         }
+
         let payload = &fields[0].1.value;
         let is_blank = payload.is_null() || payload.as_str().is_some_and(|text| text.trim().is_empty());
         record.value = if is_blank && config.boolean("route.tombstone.on.empty.payload") {
@@ -197,6 +203,7 @@ impl Transform for EventRouter {
         if !is_envelope(&record.value) {
             return Ok(Some(record).filter(|record| !record.value.value.is_null()));
         }
+
         let change = std::mem::take(&mut record.value).value;
         match (change.field("op").and_then(Value::as_str), change.field("after")) {
             (Some("u"), _) => {

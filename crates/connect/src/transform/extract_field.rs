@@ -10,7 +10,7 @@ use crate::record::ConnectRecord;
 pub(super) const KEYS: &[ConfigKey] =
     &[ConfigKey::new("field", Type::String, Importance::Medium, "The field to extract."), SYNTAX, DEFAULTS];
 
-/// Shared by the transforms that read fields.
+/// The key `replace.null.with.default`, which all transforms that read fields share.
 pub(super) const DEFAULTS: ConfigKey = ConfigKey::new(
     "replace.null.with.default",
     Type::Boolean,

@@ -30,7 +30,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
 const OLDER_KEYS: [&str; 5] =
     ["drop.tombstones", "delete.handling.mode", "add.source.fields", "operation.header", "drop.deletes"];
 
-/// Set by the chain: the field that the next transform extracts from the value.
+/// The setting in which the chain passes the field that the next transform extracts from the value.
 pub(super) const NEXT_FIELD: &str = "ottla.next.field";
 
 const fn key(name: &'static str, doc: &'static str) -> ConfigKey {
@@ -56,10 +56,11 @@ struct ExtractNewRecordState {
     /// Whether a missing field of `add.fields` has been logged.
     has_warned: bool,
     deleted: Deleted,
+    /// Whether the source's own tombstones are passed on.
     tombstones: bool,
     /// Whether the source's own tombstone is dropped after a delete that became one.
     deduplicates: bool,
-    /// The topic and key of the previous record, if it was such a delete.
+    /// The topic and key of the previous record, if it was a delete that became a tombstone.
     last_delete: Option<(Arc<str>, Value)>,
     fields: Added,
     headers: Added,
@@ -69,7 +70,8 @@ struct ExtractNewRecordState {
     last: Option<(SchemaRef, SchemaRef)>,
 }
 
-/// `UnwrapFromEnvelope`, its name before Debezium 1.0, drops deletes and tombstones by default.
+/// Creates `UnwrapFromEnvelope`, the transform's name before Debezium 1.0, which drops deletes and tombstones by
+/// default.
 pub(super) fn make_older(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
     let mut settings = config.originals().clone();
     settings.entry("drop.tombstones".to_owned()).or_insert("true".to_owned());
@@ -107,12 +109,13 @@ pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
     let (deleted, tombstones) = delete_handling(config);
     let added = |key: &str| -> Added {
         let prefix = config.string(&format!("{key}.prefix"));
-        let one = |text: &String| {
+        let parse_entry = |text: &String| {
             let (path, name) = text.split_once(':').unwrap_or((text, text));
             (path.split('.').map(str::to_owned).collect(), format!("{prefix}{}", name.replace('.', "_")))
         };
-        config.list(key).iter().map(one).collect()
+        config.list(key).iter().map(parse_entry).collect()
     };
+
     let (mut fields, mut headers) = (added("add.fields"), added("add.headers"));
     fields.extend(
         config
@@ -123,6 +126,7 @@ pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
     if config.boolean("operation.header") {
         headers.push((vec!["op".to_owned()], "__debezium-operation".to_owned()));
     }
+
     Ok(Box::new(ExtractNewRecordState {
         next_field: config.originals().get(NEXT_FIELD).cloned(),
         deduplicates: deleted == Deleted::Tombstone
@@ -166,29 +170,34 @@ impl Transform for ExtractNewRecordState {
                 last_delete.is_some_and(|(topic, key)| topic == record.topic && key == record.key.value);
             return Ok((self.tombstones && !is_repeated).then_some(record));
         }
+
         let envelope = &record.value;
         let (Some(operation), Some(_)) = (
             envelope.value.field("op").and_then(Value::as_str).filter(|operation| *operation != "m"),
             envelope.value.field("source"),
         ) else {
-            // Not a change event, such as a heartbeat or a logical decoding message.
+            // The record is not a change event, but for example a heartbeat or a logical decoding message.
             return Ok(Some(record));
         };
-        let gone = operation == "d";
-        let row = envelope.value.field(if gone { "before" } else { "after" }).unwrap_or(&Value::Null);
-        // Debezium's transform does not unwrap a schemaless event, so a chain that was written for it does that itself.
+        let is_delete = operation == "d";
+        let row = envelope.value.field(if is_delete { "before" } else { "after" }).unwrap_or(&Value::Null);
+
+        // Debezium's transform does not unwrap a schemaless event, so a chain that was written for Debezium extracts
+        // the row in its next transform. Such an event must pass unchanged.
         if let (None, Some(name)) = (&envelope.schema, &self.next_field)
             && envelope.value.field(name).is_some()
             && row.field(name).is_none()
         {
             return Ok(Some(record));
         }
-        if operation == "t" || gone && self.deleted == Deleted::Drop {
+
+        if operation == "t" || is_delete && self.deleted == Deleted::Drop {
             return Ok(None);
         }
-        if gone && self.deduplicates {
+        if is_delete && self.deduplicates {
             self.last_delete = Some((record.topic.clone(), record.key.value.clone()));
         }
+
         for (path, name) in &self.headers {
             record.headers.add(name.clone(), find(envelope, path).unwrap_or(SchemaAndValue::NULL));
         }
@@ -197,17 +206,18 @@ impl Transform for ExtractNewRecordState {
         {
             record.topic = Arc::from(topic);
         }
-        record.value = if gone && self.deleted == Deleted::Tombstone || row.is_null() {
+        record.value = if is_delete && self.deleted == Deleted::Tombstone || row.is_null() {
             SchemaAndValue::NULL
         } else {
-            self.row(&record.value, row.clone(), gone)?
+            self.row(&record.value, row.clone(), is_delete)?
         };
         Ok(Some(record))
     }
 }
 
 impl ExtractNewRecordState {
-    fn row(&mut self, envelope: &SchemaAndValue, row: Value, gone: bool) -> Result<SchemaAndValue> {
+    /// Returns the row with the configured envelope fields added.
+    fn row(&mut self, envelope: &SchemaAndValue, row: Value, is_delete: bool) -> Result<SchemaAndValue> {
         let mut added: Vec<_> = self
             .fields
             .iter()
@@ -217,9 +227,10 @@ impl ExtractNewRecordState {
             tracing::warn!("add.fields names a field that the change events do not have; it is left out");
         }
         if self.deleted == Deleted::Rewrite {
-            let text = if gone { "true" } else { "false" };
+            let text = if is_delete { "true" } else { "false" };
             added.push((DELETED.to_owned(), SchemaAndValue::new(Schema::string().optional(), text)));
         }
+
         match row {
             Value::Struct(row) => {
                 let known = envelope.schema.as_ref().zip(self.last.as_ref());
@@ -241,6 +252,7 @@ impl ExtractNewRecordState {
                         made
                     }
                 };
+
                 let mut values = row.into_values();
                 values.extend(added.into_iter().map(|(_, data)| data.value));
                 Ok(Struct::of(schema, values)?.into())
@@ -325,24 +337,24 @@ mod tests {
     #[test]
     fn the_new_row_is_left_of_a_change() {
         let row = || Value::map([("id", 1), ("city", 2)]);
-        let gone = || change("d", row(), Value::Null);
+        let is_delete = || change("d", row(), Value::Null);
         check(&[], change("c", Value::Null, row()), Some("shop.public.orders {id=1, city=2}"));
-        check(&[], gone(), Some("shop.public.orders null"));
+        check(&[], is_delete(), Some("shop.public.orders null"));
         check(&[], Value::Null, Some("shop.public.orders null"));
         check(&[("delete.tombstone.handling.mode", "drop")], Value::Null, None);
         check(
             &[("delete.tombstone.handling.mode", "delete-to-tombstone")],
-            gone(),
+            is_delete(),
             Some("shop.public.orders null"),
         );
         check(
             &[("delete.handling.mode", "rewrite")],
-            gone(),
+            is_delete(),
             Some("shop.public.orders {id=1, city=2, __deleted=true}"),
         );
         check(
             &[("drop.tombstones", "false"), ("delete.handling.mode", "none")],
-            gone(),
+            is_delete(),
             Some("shop.public.orders null"),
         );
         check(&[("drop.tombstones", "true")], Value::Null, None);

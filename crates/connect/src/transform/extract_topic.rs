@@ -32,7 +32,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     .default("false"),
 ];
 
-/// [`Part::Record`] stands for a header.
+/// Creates the transform. With [`Part::Record`], the topic is taken from a header.
 pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
     let name = config.string("field");
     let is_path = config.string("field.format").eq_ignore_ascii_case("JSON_PATH");

@@ -32,6 +32,7 @@ impl FieldPath {
         let wrong = || {
             Error::config(format!("Incomplete backtick pair in path: [{text}], consider adding a backslash"))
         };
+
         let mut steps = Vec::new();
         let mut rest = text;
         loop {

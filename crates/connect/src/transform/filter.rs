@@ -1,4 +1,4 @@
-//! `Filter`: drops every record. It is used with a predicate.
+//! `Filter`: drops every record. A predicate selects the records that it applies to.
 
 use super::{Part, Transform};
 use crate::config::{Config, ConfigKey};

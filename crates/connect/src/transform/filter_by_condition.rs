@@ -45,6 +45,7 @@ struct Filter {
     part: Part,
     condition: JsonPath,
     keeps_matches: bool,
+    /// Whether a record is kept if the path is missing or null. With `None`, such a record is an error.
     keeps_missing: Option<bool>,
 }
 

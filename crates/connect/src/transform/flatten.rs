@@ -1,6 +1,6 @@
 //! `Flatten`: `{"a": {"b": 1}}` becomes `{"a.b": 1}`. Lists stay as they are.
 
-use super::schema_cache::{Rebuilt, with_fields};
+use super::schema_cache::{SchemaCache, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type};
 use crate::data::{Kind, Map, Schema, SchemaRef, Struct, Value};
@@ -19,14 +19,14 @@ pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
     Ok(Box::new(Flatten {
         part,
         delimiter: config.string("delimiter").to_owned(),
-        schemas: Rebuilt::default(),
+        schemas: SchemaCache::default(),
     }))
 }
 
 struct Flatten {
     part: Part,
     delimiter: String,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
 }
 
 const PURPOSE: &str = "flattening";
@@ -74,7 +74,7 @@ impl Flatten {
     }
 }
 
-/// Collects the values of all leaf fields. Those of a null struct are null.
+/// Collects the values of all leaf fields. The fields of a null struct are null.
 fn values(schema: &Schema, value: Option<&Struct>, to: &mut Vec<Value>) {
     for (index, (_, schema)) in schema.fields().iter().enumerate() {
         let inner = value.map_or(&Value::Null, |value| &value.values()[index]);
@@ -93,6 +93,7 @@ impl Transform for Flatten {
         if data.value.is_null() {
             return Ok(Some(record));
         }
+
         let value = std::mem::take(&mut data.value);
         let Some(schema) = &data.schema else {
             let mut flat = Map::new();
@@ -100,6 +101,7 @@ impl Transform for Flatten {
             data.value = Value::Map(Box::new(flat));
             return Ok(Some(record));
         };
+
         let mut schemas = std::mem::take(&mut self.schemas);
         let made = schemas.of(schema, |schema| {
             let mut fields = Vec::new();
@@ -107,6 +109,7 @@ impl Transform for Flatten {
             Ok(with_fields(schema, fields))
         });
         self.schemas = schemas;
+
         let (made, mut flat) = (made?, Vec::new());
         values(schema, Some(&require_struct(value, PURPOSE)?), &mut flat);
         *data = Struct::of(made, flat)?.into();

@@ -1,7 +1,7 @@
 //! `HeaderFrom`: moves or copies fields to headers.
 
 use super::extract_field::{DEFAULTS, or_default};
-use super::schema_cache::{Rebuilt, with_fields};
+use super::schema_cache::{SchemaCache, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{SchemaAndValue, Struct, Value};
@@ -35,7 +35,7 @@ pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
         fields: fields.iter().cloned().zip(headers.iter().cloned()).collect(),
         moves: config.string("operation") == "move",
         defaults: config.boolean("replace.null.with.default"),
-        schemas: Rebuilt::default(),
+        schemas: SchemaCache::default(),
     }))
 }
 
@@ -45,7 +45,7 @@ struct HeaderFrom {
     fields: Vec<(String, String)>,
     moves: bool,
     defaults: bool,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
 }
 
 const PURPOSE: &str = "header_from";
@@ -54,7 +54,7 @@ impl Transform for HeaderFrom {
     fn apply(&mut self, mut record: ConnectRecord, _offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         let data = std::mem::take(self.part.of(&mut record));
         let moved = |name: &str| self.moves && self.fields.iter().any(|(field, _)| field == name);
-        let left = match (data.schema, data.value) {
+        let remaining = match (data.schema, data.value) {
             (schema, Value::Null) => SchemaAndValue { schema, value: Value::Null },
             (None, value) => {
                 let mut map = require_map(value, PURPOSE)?;
@@ -76,16 +76,17 @@ impl Transform for HeaderFrom {
                         .headers
                         .add(&**header, SchemaAndValue { schema: Some(field_schema.clone()), value });
                 }
+
                 let made = self.schemas.of(&schema, |schema| {
-                    let stay = schema.fields().iter().filter(|(name, _)| !moved(name));
-                    Ok(with_fields(schema, stay.map(|(name, field)| (name.clone(), field.clone()))))
+                    let kept = schema.fields().iter().filter(|(name, _)| !moved(name));
+                    Ok(with_fields(schema, kept.map(|(name, field)| (name.clone(), field.clone()))))
                 })?;
-                let stay = value.iter().filter(|(name, _)| !moved(name));
-                let values = stay.map(|(_, value)| value.clone()).collect();
+                let kept = value.iter().filter(|(name, _)| !moved(name));
+                let values = kept.map(|(_, value)| value.clone()).collect();
                 Struct::of(made, values)?.into()
             }
         };
-        *self.part.of(&mut record) = left;
+        *self.part.of(&mut record) = remaining;
         Ok(Some(record))
     }
 }

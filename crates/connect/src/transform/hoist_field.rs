@@ -1,6 +1,6 @@
 //! `HoistField`: wraps the key or value in a struct or map with one field.
 
-use super::schema_cache::Rebuilt;
+use super::schema_cache::SchemaCache;
 use super::{Part, Transform};
 use crate::config::{Config, ConfigKey, Importance, Type};
 use crate::data::{Schema, SchemaAndValue, Struct, Value};
@@ -15,13 +15,17 @@ pub(super) const KEYS: &[ConfigKey] = &[ConfigKey::new(
 )];
 
 pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
-    Ok(Box::new(HoistField { part, field: config.string("field").to_owned(), schemas: Rebuilt::default() }))
+    Ok(Box::new(HoistField {
+        part,
+        field: config.string("field").to_owned(),
+        schemas: SchemaCache::default(),
+    }))
 }
 
 struct HoistField {
     part: Part,
     field: String,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
 }
 
 impl Transform for HoistField {

@@ -1,6 +1,6 @@
 //! `InsertField`: inserts the record's topic, partition, offset or timestamp, or a static value, as fields.
 
-use super::schema_cache::{Rebuilt, with_fields};
+use super::schema_cache::{SchemaCache, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Schema, Struct, Value};
@@ -32,39 +32,40 @@ pub(super) const KEYS: &[ConfigKey] = &[
 
 pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
     let wanted = [
-        ("topic.field", What::Topic),
-        ("partition.field", What::Partition),
-        ("offset.field", What::Offset),
-        ("timestamp.field", What::Timestamp),
-        ("static.field", What::Static(config.optional("static.value").map(str::to_owned))),
+        ("topic.field", Content::Topic),
+        ("partition.field", Content::Partition),
+        ("offset.field", Content::Offset),
+        ("timestamp.field", Content::Timestamp),
+        ("static.field", Content::Static(config.optional("static.value").map(str::to_owned))),
     ];
-    let fields = wanted.into_iter().filter_map(|(key, what)| {
+    let fields = wanted.into_iter().filter_map(|(key, content)| {
         let name = config.optional(key)?;
         let (bare, required) = match name.strip_suffix('!') {
             Some(bare) => (bare, true),
             None => (name.strip_suffix('?').unwrap_or(name), false),
         };
-        Some(Field { name: bare.to_owned(), required, what })
+        Some(Field { name: bare.to_owned(), required, content })
     });
     let fields: Vec<Field> = fields.collect();
+
     if fields.is_empty() {
         return Err(Error::config("No field insertion configured"));
     }
-    if fields.iter().any(|field| matches!(field.what, What::Static(None))) {
+    if fields.iter().any(|field| matches!(field.content, Content::Static(None))) {
         return Err(Error::config(
             "Invalid value null for configuration static.value: No value specified for static field",
         ));
     }
-    Ok(Box::new(InsertField { part, fields, schemas: Rebuilt::default() }))
+    Ok(Box::new(InsertField { part, fields, schemas: SchemaCache::default() }))
 }
 
 struct Field {
     name: String,
     required: bool,
-    what: What,
+    content: Content,
 }
 
-enum What {
+enum Content {
     Topic,
     Partition,
     Offset,
@@ -72,7 +73,7 @@ enum What {
     Static(Option<String>),
 }
 
-impl What {
+impl Content {
     fn schema(&self) -> Schema {
         match self {
             Self::Topic | Self::Static(_) => Schema::string(),
@@ -86,7 +87,7 @@ impl What {
 struct InsertField {
     part: Part,
     fields: Vec<Field>,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
 }
 
 const PURPOSE: &str = "field insertion";
@@ -94,13 +95,14 @@ const PURPOSE: &str = "field insertion";
 impl Transform for InsertField {
     fn apply(&mut self, mut record: ConnectRecord, offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         let data = std::mem::take(self.part.of(&mut record));
-        let value_of = |field: &Field| match &field.what {
-            What::Topic => Value::from(&*record.topic),
-            What::Partition => record.partition.into(),
-            What::Offset => offset.into(),
-            What::Timestamp => record.timestamp.map_or(Value::Null, Value::Timestamp),
-            What::Static(text) => text.as_deref().into(),
+        let value_of = |field: &Field| match &field.content {
+            Content::Topic => Value::from(&*record.topic),
+            Content::Partition => record.partition.into(),
+            Content::Offset => offset.into(),
+            Content::Timestamp => record.timestamp.map_or(Value::Null, Value::Timestamp),
+            Content::Static(text) => text.as_deref().into(),
         };
+
         let changed = match (data.schema, data.value) {
             (schema, Value::Null) => crate::data::SchemaAndValue { schema, value: Value::Null },
             (None, value) => {
@@ -109,7 +111,7 @@ impl Transform for InsertField {
                     // Without a schema a timestamp is a number.
                     let value = match value_of(field) {
                         Value::Timestamp(ms) => Value::Int64(ms),
-                        Value::Null if matches!(field.what, What::Timestamp) => continue,
+                        Value::Null if matches!(field.content, Content::Timestamp) => continue,
                         value => value,
                     };
                     map.insert(field.name.as_str().into(), value);
@@ -120,11 +122,12 @@ impl Transform for InsertField {
                 let made = self.schemas.of(&schema, |schema| {
                     let old = schema.fields().iter().map(|(name, field)| (name.clone(), field.clone()));
                     let new = self.fields.iter().map(|field| {
-                        let schema = Schema { optional: !field.required, ..field.what.schema() };
+                        let schema = Schema { optional: !field.required, ..field.content.schema() };
                         (field.name.as_str().into(), schema.into())
                     });
                     Ok(with_fields(schema, old.chain(new)))
                 })?;
+
                 let mut made = Struct::new(made);
                 for (name, value) in require_struct(value, PURPOSE)?.iter() {
                     made.put(name, value.clone())?;

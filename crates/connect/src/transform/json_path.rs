@@ -55,18 +55,19 @@ impl JsonPath {
         })
     }
 
-    /// One field, or the whole value if the name is empty.
+    /// Returns the path of one field, or of the whole value if the name is empty.
     pub(super) fn of_field(name: &str) -> Self {
         Self { steps: Vec::from_iter((!name.is_empty()).then(|| Step::Name(name.to_owned()))), filter: None }
     }
 
-    /// The value at the path, if it passes the filter.
+    /// Returns the value at the path, if it passes the filter.
     pub(super) fn select<'a>(&self, root: &'a Value) -> Option<&'a Value> {
         follow(&self.steps, root)
             .filter(|value| self.filter.as_ref().is_none_or(|filter| filter.holds(value)))
     }
 
-    /// Whether the value at the path, or an element of the array there, passes the filter. `None` if it is missing or null.
+    /// Returns whether the value at the path, or an element of the array there, passes the filter. Returns `None` if
+    /// the value is missing or null.
     pub(super) fn matches(&self, root: &Value) -> Option<bool> {
         let passes = |value| self.filter.as_ref().is_none_or(|filter| filter.holds(value));
         match follow(&self.steps, root)? {
@@ -108,7 +109,7 @@ impl Condition {
     }
 }
 
-/// A number equals a string that spells it, but has no order with one.
+/// Compares two scalars. A number equals a string that spells it, but is neither less nor greater than any string.
 fn compare(left: Scalar, right: Scalar, is_equality: bool) -> Option<Ordering> {
     match (left, right) {
         (Scalar::Number(left), Scalar::Number(right)) => Some(left.cmp(&right)),
@@ -141,12 +142,14 @@ impl Operand {
     }
 }
 
-/// The text that is left. After a failure, it begins at the fault.
+/// A parser over the text that is left. After a failure, that text begins at the fault.
 struct Parser<'a>(&'a str);
 
 impl<'a> Parser<'a> {
     fn take(&mut self, token: &str) -> bool {
-        self.0.trim_start().strip_prefix(token).map(|rest| self.0 = rest).is_some()
+        let Some(rest) = self.0.trim_start().strip_prefix(token) else { return false };
+        self.0 = rest;
+        true
     }
 
     fn expect(&mut self, token: &str) -> Option<()> {
@@ -189,7 +192,8 @@ impl<'a> Parser<'a> {
         Some(steps)
     }
 
-    /// Reads up to the closing delimiter. Only the delimiter can be escaped, and in a string the backslash.
+    /// Reads up to the closing delimiter. A backslash escapes the delimiter, and in a string also itself. In a regular
+    /// expression, other escapes are kept as they are.
     fn delimited(&mut self, delimiter: char) -> Option<String> {
         let (mut text, mut rest) = (String::new(), self.0.chars());
         loop {
@@ -236,6 +240,7 @@ impl<'a> Parser<'a> {
         Some(items)
     }
 
+    /// Parses alternatives joined by `||`, each of which is a list of terms joined by `&&`.
     fn any(&mut self, depth: usize) -> Option<Condition> {
         self.list("||", |parser| parser.list("&&", |parser| parser.term(depth)).map(Condition::All))
             .map(Condition::Any)
@@ -251,6 +256,7 @@ impl<'a> Parser<'a> {
             (">", &[Greater]),
         ];
         let not = |condition| Condition::Not(Box::new(condition));
+
         if depth > DEPTH_MAX {
             return None;
         }
@@ -260,6 +266,7 @@ impl<'a> Parser<'a> {
         if self.take("(") {
             return self.any(depth + 1).filter(|_| self.take(")"));
         }
+
         let source = self.0;
         let left = self.operand()?;
         if let Some((_, accepted)) = ORDERS.into_iter().find(|(token, _)| self.take(token)) {
@@ -268,11 +275,15 @@ impl<'a> Parser<'a> {
         if self.take("!=") {
             return Some(not(Condition::Compare(left, &[Equal], self.operand()?)));
         }
+
         if self.take("=~") {
             self.expect("/")?;
             let (pattern, flags) = (self.delimited('/')?, self.take_while(|flag| "imsx".contains(flag)));
             return Some(Condition::Matches(left, Regex::new(&format!(r"\A(?{flags}:{pattern})\z")).ok()?));
         }
+
+        // A list test becomes one comparison for each item. Each parses the left operand again, because operands
+        // cannot be cloned.
         if let Some(word) = ["in", "IN", "nin", "NIN"].into_iter().find(|word| self.take(word)) {
             self.expect("[")?;
             let equals = |parser: &mut Self| {
@@ -285,6 +296,7 @@ impl<'a> Parser<'a> {
             let any = Condition::Any(self.list(",", equals).filter(|_| self.take("]"))?);
             return Some(if word.len() == 3 { not(any) } else { any });
         }
+
         match left {
             Operand::Path(steps) => Some(Condition::Exists(steps)),
             Operand::Literal(_) => None,

@@ -49,6 +49,7 @@ impl MaskField {
                 Value::$kind(text.parse().map_err(|_| wrong())?)
             };
         }
+
         Ok(match value {
             Value::String(_) => text.as_str().into(),
             Value::Int8(_) => read!(Int8),

@@ -12,9 +12,9 @@ pub(super) type Predicate = Box<dyn Fn(&ConnectRecord) -> bool + Send>;
 /// The definition of a predicate class.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PredicatePlugin {
-    /// Its fully qualified Java class name.
+    /// The predicate's fully qualified Java class name.
     pub(crate) class: &'static str,
-    /// Its config keys, without the prefix.
+    /// The predicate's config keys, without the prefix.
     pub(crate) keys: &'static [ConfigKey],
     pub(super) make: fn(&Config) -> Result<Predicate>,
 }

@@ -31,7 +31,7 @@ pub(super) struct Rename {
 }
 
 impl Rename {
-    /// `regex` and `replacement` are the names of settings.
+    /// Reads the pattern and its replacement from the settings with the names `regex` and `replacement`.
     pub(super) fn new(config: &Config, regex: &str, replacement: &str) -> Result<Self> {
         let text = config.string(regex);
         let compile = |text: &str| {
@@ -47,7 +47,7 @@ impl Rename {
         })
     }
 
-    /// Returns `None` for a name that does not match.
+    /// Returns the new name, or `None` for a name that does not match.
     pub(super) fn of(&self, name: &str) -> Result<Option<String>> {
         let replaced = self.whole.is_match(name).then(|| self.first.replace(name, &self.replacement, 1));
         replaced

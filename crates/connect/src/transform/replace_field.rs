@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::extract_field::{DEFAULTS, or_default};
-use super::schema_cache::{Rebuilt, with_fields};
+use super::schema_cache::{SchemaCache, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type};
 use crate::data::{Struct, Value};
@@ -34,7 +34,7 @@ pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
         include: [config.list("include"), config.list("whitelist")].concat(),
         renames: renames.collect::<Result<_>>()?,
         defaults: config.boolean("replace.null.with.default"),
-        schemas: Rebuilt::default(),
+        schemas: SchemaCache::default(),
     }))
 }
 
@@ -44,15 +44,15 @@ struct ReplaceField {
     include: Vec<String>,
     renames: BTreeMap<String, String>,
     defaults: bool,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
 }
 
 const PURPOSE: &str = "field replacement";
 
 impl ReplaceField {
     fn stays(&self, name: &str) -> bool {
-        !self.exclude.iter().any(|one| one == name)
-            && (self.include.is_empty() || self.include.iter().any(|one| one == name))
+        !self.exclude.iter().any(|excluded| excluded == name)
+            && (self.include.is_empty() || self.include.iter().any(|included| included == name))
     }
 
     fn renamed<'a>(&'a self, name: &'a str) -> &'a str {
@@ -67,6 +67,7 @@ impl Transform for ReplaceField {
         if data.value.is_null() {
             return Ok(Some(record));
         }
+
         let value = std::mem::take(&mut data.value);
         let Some(schema) = &data.schema else {
             let map = require_map(value, PURPOSE)?.into_iter();
@@ -78,12 +79,14 @@ impl Transform for ReplaceField {
             data.value = Value::Map(Box::new(renamed.collect()));
             return Ok(Some(record));
         };
+
         let mut schemas = std::mem::take(&mut self.schemas);
         let made = schemas.of(schema, |schema| {
             let stay = schema.fields().iter().filter(|(name, _)| self.stays(name));
             Ok(with_fields(schema, stay.map(|(name, field)| (self.renamed(name), field.clone()))))
         });
         self.schemas = schemas;
+
         let (made, value) = (made?, require_struct(value, PURPOSE)?);
         let fields =
             value.schema().fields().iter().zip(value.values()).filter(|((name, _), _)| self.stays(name));

@@ -5,11 +5,11 @@ use crate::error::Result;
 
 /// The last input schema with its output schema. A topic's schema rarely changes.
 #[derive(Debug, Default)]
-pub(super) struct Rebuilt {
+pub(super) struct SchemaCache {
     last: Option<(SchemaRef, SchemaRef)>,
 }
 
-impl Rebuilt {
+impl SchemaCache {
     /// Returns the cached output schema, or builds it with `make`.
     pub(super) fn of(
         &mut self,

@@ -1,6 +1,6 @@
 //! `SetSchemaMetadata`: sets the schema's name or version.
 
-use super::schema_cache::Rebuilt;
+use super::schema_cache::SchemaCache;
 use super::{Part, Transform};
 use crate::config::{Config, ConfigKey, Importance, Type};
 use crate::data::{Kind, Schema, Struct, Value};
@@ -19,14 +19,14 @@ pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
     if name.is_none() && version.is_none() {
         return Err(Error::config("Neither schema name nor version configured"));
     }
-    Ok(Box::new(SetSchemaMetadata { part, name, version, schemas: Rebuilt::default() }))
+    Ok(Box::new(SetSchemaMetadata { part, name, version, schemas: SchemaCache::default() }))
 }
 
 struct SetSchemaMetadata {
     part: Part,
     name: Option<String>,
     version: Option<i32>,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
 }
 
 impl Transform for SetSchemaMetadata {
@@ -41,11 +41,13 @@ impl Transform for SetSchemaMetadata {
                 Err(Error::data("Schema required for [updating schema metadata]"))
             };
         };
+
         let (name, version) = (self.name.clone(), self.version);
         let made = self.schemas.of(schema, |schema| {
             let old = schema.clone();
             Ok(Schema { name: name.or(old.name.clone()), version: version.or(old.version), ..old })
         })?;
+
         if let (Value::Struct(value), Kind::Struct(_)) = (&mut data.value, &made.kind) {
             let values = std::mem::replace(value, Struct::new(made.clone())).into_values();
             *value = Struct::of(made.clone(), values)?;

@@ -23,7 +23,7 @@ pub(super) fn make_now(_config: &Config, part: Part) -> Result<Box<dyn Transform
 
 struct SetTimestamp {
     part: Part,
-    /// `None` for the current time.
+    /// The field that holds the timestamp, or `None` for the current time.
     field: Option<String>,
 }
 

@@ -55,9 +55,9 @@ fn outcome(case: &Json) -> Result<Json> {
         "key": write(&*json, &record.key)?,
         "value": write(&*json, &record.value)?,
     });
-    for one in &record.headers {
-        let text = header.write("t", &one.value)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        outcome["headers"][&one.key] = text.into();
+    for entry in &record.headers {
+        let text = header.write("t", &entry.value)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        outcome["headers"][&entry.key] = text.into();
     }
     Ok(outcome)
 }

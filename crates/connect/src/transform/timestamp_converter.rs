@@ -6,7 +6,7 @@ use formats::data::time::SimplePattern;
 
 use super::date_format::DateFormat;
 use super::extract_field::{DEFAULTS, or_default};
-use super::schema_cache::{Rebuilt, with_fields};
+use super::schema_cache::{SchemaCache, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Schema, SchemaAndValue, SchemaRef, Struct, Value};
@@ -56,7 +56,7 @@ pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
         precision: config.string("unix.precision").to_owned(),
         expects_numbers: format.trim().is_empty() || config.originals().contains_key("unix.precision"),
         defaults: config.boolean("replace.null.with.default"),
-        schemas: Rebuilt::default(),
+        schemas: SchemaCache::default(),
     }))
 }
 
@@ -66,10 +66,11 @@ struct TimestampConverter {
     target: String,
     format: Option<DateFormat>,
     precision: String,
-    /// Whether the settings are meant for numbers, which JSON with `logical.format=text` has as ISO 8601 text.
+    /// Whether the settings are meant for numbers. If so, ISO 8601 text is accepted too, because JSON with
+    /// `logical.format=text` has such numbers as text.
     expects_numbers: bool,
     defaults: bool,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
 }
 
 const PURPOSE: &str = "converting timestamp formats";
@@ -85,7 +86,7 @@ fn read_instant(text: &str) -> Option<i64> {
 
 impl TimestampConverter {
     /// Converts any supported representation to milliseconds since the epoch.
-    fn moment(&self, value: &Value) -> Result<i64> {
+    fn to_millis(&self, value: &Value) -> Result<i64> {
         match value {
             Value::Timestamp(ms) => Ok(*ms),
             Value::Date(days) => Ok(i64::from(*days) * DAY_MS),
@@ -124,7 +125,7 @@ impl TimestampConverter {
         if value.is_null() {
             return Ok(Value::Null);
         }
-        let ms = self.moment(value)?;
+        let ms = self.to_millis(value)?;
         Ok(match self.target.as_str() {
             "string" => self.format.as_ref().map(|format| format.format(ms)).into(),
             "unix" => Value::Int64(match self.precision.as_str() {
@@ -183,6 +184,7 @@ impl Transform for TimestampConverter {
                 made.and_then(|made| self.structure(made, value))
             }
         };
+
         self.schemas = schemas;
         *self.part.of(&mut record) = changed?;
         Ok(Some(record))

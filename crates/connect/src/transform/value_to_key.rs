@@ -1,7 +1,7 @@
 //! `ValueToKey`: fields of the value become the key.
 
 use super::extract_field::{DEFAULTS, or_default};
-use super::schema_cache::Rebuilt;
+use super::schema_cache::SchemaCache;
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
 use crate::data::{Schema, SchemaAndValue, Struct, Value};
@@ -19,14 +19,14 @@ pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
     Ok(Box::new(ValueToKey {
         fields,
         defaults: config.boolean("replace.null.with.default"),
-        schemas: Rebuilt::default(),
+        schemas: SchemaCache::default(),
     }))
 }
 
 struct ValueToKey {
     fields: Vec<String>,
     defaults: bool,
-    schemas: Rebuilt,
+    schemas: SchemaCache,
 }
 
 const PURPOSE: &str = "copying fields from value to key";
@@ -40,6 +40,7 @@ impl Transform for ValueToKey {
             record.value.value = Value::Map(map);
             return Ok(Some(record));
         };
+
         let fields = &self.fields;
         let made = self.schemas.of(schema, |schema| {
             let field = |name: &String| match schema.fields().get(name) {
@@ -48,6 +49,7 @@ impl Transform for ValueToKey {
             };
             Ok(Schema::structure(fields.iter().map(field).collect::<Result<Vec<_>>>()?))
         })?;
+
         let value = require_struct(std::mem::take(&mut record.value.value), PURPOSE)?;
         let field = |(name, schema): (&std::sync::Arc<str>, &crate::data::SchemaRef)| {
             or_default(value.get(name).unwrap_or(&Value::Null), schema, self.defaults)

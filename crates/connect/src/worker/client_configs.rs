@@ -9,9 +9,11 @@ use super::config::WorkerConfig;
 use crate::config::Properties;
 use crate::error::{Error, Result};
 
-/// One large row would stop the capture of all tables. SQL has the same limit.
+/// The default `max.request.size` of a source that captures tables. With a smaller limit, one large row would stop the
+/// capture of all tables. SQL has the same limit.
 const TABLE_RECORD_BYTES_MAX: usize = 16 << 20;
-/// How soon a sink with `topics.regex` finds a new topic. Capture creates one at a table's first change, and Kafka's 5 minutes look like a fault.
+/// How soon a sink with `topics.regex` finds a new topic. Change data capture creates a topic at a table's first
+/// change, and Kafka's default of 5 minutes would look like a fault.
 const NEW_TOPIC_DELAY: Duration = Duration::from_secs(10);
 
 /// The kind of client.
@@ -68,7 +70,8 @@ fn login_in<'a>(settings: &'a Settings, login: &[&str]) -> Option<&'a str> {
     found.map(|(name, _)| name.as_str())
 }
 
-/// Returns the override with a login that the client's protocol does not use. The client would have the worker's permissions.
+/// Returns the connector's override that gives a login which the client's protocol does not use. Such a client would
+/// silently run with the worker's permissions.
 fn ignored_login(worker: &WorkerConfig, connector: &Properties, client: Client) -> Option<(String, Error)> {
     let (prefix, originals) = (format!("{}override.", client.name()), worker.originals());
     let protocol = connector
@@ -76,9 +79,12 @@ fn ignored_login(worker: &WorkerConfig, connector: &Properties, client: Client) 
         .or_else(|| originals.get(&format!("{}security.protocol", client.name())))
         .or_else(|| originals.get("security.protocol"))
         .map_or("PLAINTEXT", |protocol| protocol.trim());
+
+    // The protocol may be a `${…}` reference, which only a map of properties can resolve.
     let protocol = Properties::from([(String::new(), protocol.to_owned())]);
     let protocol =
         crate::Providers::parse(originals).ok()?.resolve_trusted(&protocol).ok()?[""].to_uppercase();
+
     let overrides = below(connector, &prefix);
     let sasl = login_in(&overrides, SASL_LOGIN).filter(|_| !protocol.starts_with("SASL_"));
     let name = sasl.or_else(|| login_in(&overrides, TLS_LOGIN).filter(|_| !protocol.ends_with("SSL")))?;
@@ -99,6 +105,7 @@ pub(crate) fn ignored_logins(worker: &WorkerConfig, connector: &Properties) -> V
 fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Result<Settings> {
     let originals = worker.originals();
     let overrides = below(connector, &format!("{}override.", client.name()));
+
     let policy = worker.values().string("connector.client.config.override.policy");
     let principal = ["sasl.", "security.protocol"];
     let forbidden = overrides.iter().find(|(name, _)| match policy.rsplit('.').next().unwrap_or_default() {
@@ -114,6 +121,7 @@ fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Re
             client.name()
         )));
     }
+
     for (name, value) in &overrides {
         Security::check_untrusted(name, value)
             .map_err(|error| Error::config(format!("{}override.{error}", client.name())))?;
@@ -121,12 +129,14 @@ fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Re
     if let Some((_, error)) = ignored_login(worker, connector, client) {
         return Err(error);
     }
+
     // Unprefixed settings apply to all clients, except those of the worker's own group membership.
-    let own = ["group.id", "client.id", "session.timeout.ms", "heartbeat.interval.ms"];
-    let shared = originals.iter().filter(|(name, _)| !own.contains(&name.as_str()));
+    let membership_keys = ["group.id", "client.id", "session.timeout.ms", "heartbeat.interval.ms"];
+    let shared = originals.iter().filter(|(name, _)| !membership_keys.contains(&name.as_str()));
     let mut all: Settings = shared.map(|(name, value)| (name.clone(), value.clone())).collect();
     for layer in [below(originals, client.name()), overrides] {
-        // A login replaces the inherited one as a whole, which could otherwise win under another setting's name.
+        // A layer's login replaces the inherited login as a whole. Otherwise the inherited one could win through a
+        // setting of another name.
         for login in [SASL_LOGIN, TLS_LOGIN].into_iter().filter(|login| login_in(&layer, login).is_some()) {
             all.retain(|(name, _)| !login.contains(&name.as_str()));
         }
@@ -157,8 +167,8 @@ pub(crate) fn producer(
     let mut options = Secured::from(ProducerOptions::new(""));
     options.client.client_id = client_id.to_owned();
     // Like Kafka Connect, wait for the cluster indefinitely.
-    let ever = Duration::from_millis(i32::MAX as u64);
-    (options.max_block, options.delivery_timeout) = (ever, ever);
+    let forever = Duration::from_millis(i32::MAX as u64);
+    (options.max_block, options.delivery_timeout) = (forever, forever);
     if super::has_table_topics(connector) {
         options.max_request_size = TABLE_RECORD_BYTES_MAX;
     }

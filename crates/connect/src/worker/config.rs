@@ -176,16 +176,17 @@ impl WorkerConfig {
         Ok(Self { config: Config::parse(&[KEYS], properties)? })
     }
 
-    /// Refuses or logs the settings that neither its own table nor `more` contains.
+    /// Refuses or logs the settings that are neither in the worker's own table nor in `more`.
     pub(crate) fn check_unused(&self, more: &'static [ConfigKey]) -> Result<()> {
         let mut validation = crate::Validation::new(self.originals());
         validation.check(KEYS);
         validation.check(more);
         validation.check_as(format!("{}*", super::LEGACY_PREFIX), &crate::external::OTHER_SETTINGS, None, -1);
+
         for name in ["key.converter", "value.converter", "header.converter"] {
             let class = self.config.string(name);
             let Some(converter) = crate::converter::ConverterPlugin::find(class) else {
-                // Plugins are loaded later.
+                // The class may belong to a plugin, and plugins are loaded only later.
                 tracing::warn!(
                     "{name}={class} is not built in: it must be on plugin.path, or every connector must name another converter"
                 );
@@ -196,12 +197,13 @@ impl WorkerConfig {
                 validation.check_as(format!("{name}.{}", key.name), key, None, -1);
             }
         }
+
         crate::rest::access_settings(self.originals())?;
         crate::unused_settings::check_worker(&validation)
     }
 
-    /// The settings for the worker's own topics and group. As in Kafka, the logins under `producer.`, `consumer.` and `admin.` are
-    /// only for connectors.
+    /// Returns the settings for the worker's own topics and group. As in Kafka, the logins under `producer.`,
+    /// `consumer.` and `admin.` are only for connectors.
     pub(crate) fn for_itself(&self) -> Result<Self> {
         let is_for_connectors = |name: &str| {
             name.split_once('.').is_some_and(|(prefix, rest)| {

@@ -1,4 +1,4 @@
-//! Runs a connector on its own thread. It generates task configs at startup and whenever it requests a
+//! Runs a connector on its own thread. The connector generates task configs at startup and whenever it requests a
 //! reconfiguration.
 
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) struct RunningConnector {
 pub(crate) enum ConnectorEvent {
     Started,
     TaskConfigs(Vec<Properties>),
-    /// It cannot generate task configs, and will try again.
+    /// The connector cannot generate task configs, and will try again.
     Retrying(Error),
 }
 
@@ -33,37 +33,40 @@ pub(crate) fn start_connector(
     plugin: Plugin,
     properties: Properties,
     offsets: Arc<dyn OffsetStore>,
-    tell: impl Fn(ConnectorEvent) + Send + 'static,
+    on_event: impl Fn(ConnectorEvent) + Send + 'static,
 ) -> (RunningConnector, impl Future<Output = Result<()>> + Send + 'static) {
     let (end, mut ended) = watch::channel(());
     let connector = name.to_owned();
-    let mut isolated = Isolated::start(name, deadline(&properties), move |heart| async move {
+    let mut isolated = Isolated::start(name, deadline(&properties), move |watchdog| async move {
         let side = if plugin.is_source() { connector_config::SOURCE } else { connector_config::SINK };
         let config = Config::parse(&[connector_config::CONNECTOR, side, plugin.keys], &properties)?;
         for warning in crate::herder::check_unused(&plugin, &properties)? {
             tracing::warn!(connector, "{warning}");
         }
+
         let tasks_max = config.size("tasks.max").max(1);
         let context = ConnectorContext::new(offsets.read(&connector).await?);
         let mut running = (plugin.connector)();
-        heart.call("start", running.start(context.clone(), &config)).await?;
-        tell(ConnectorEvent::Started);
+        watchdog.call("start", running.start(context.clone(), &config)).await?;
+        on_event(ConnectorEvent::Started);
+
         let mut result = Ok(());
         let mut tries = 0;
-        'split: loop {
+        'generate: loop {
             // The external system may be unavailable, so shutdown cancels the call.
-            let asked = tokio::select! {
-                asked = heart.call("taskConfigs", running.task_configs(&config, tasks_max)) => asked,
+            let generated = tokio::select! {
+                generated = watchdog.call("taskConfigs", running.task_configs(&config, tasks_max)) => generated,
                 _ = ended.changed() => break,
             };
-            let wait = match asked.and_then(|tasks| checked(tasks, tasks_max, &config)) {
+
+            let wait = match generated.and_then(|tasks| enforce_tasks_max(tasks, tasks_max, &config)) {
                 Ok(tasks) => {
                     tries = 0;
-                    tell(ConnectorEvent::TaskConfigs(tasks));
+                    on_event(ConnectorEvent::TaskConfigs(tasks));
                     None
                 }
                 Err(error) if error.is_retriable() => {
-                    tell(ConnectorEvent::Retrying(error.within("cannot generate the task configs")));
+                    on_event(ConnectorEvent::Retrying(error.within("cannot generate the task configs")));
                     tries += 1;
                     Some(std::time::Duration::from_millis(500 << tries.min(6)))
                 }
@@ -72,6 +75,8 @@ pub(crate) fn start_connector(
                     break;
                 }
             };
+
+            // The connector generates its task configs again when it asks to, or when the retry is due.
             let wait = async {
                 match wait {
                     Some(wait) => tokio::time::sleep(wait).await,
@@ -84,23 +89,24 @@ pub(crate) fn start_connector(
                     requests = context.requests() => match requests.error {
                         Some(error) => {
                             result = Err(error);
-                            break 'split;
+                            break 'generate;
                         }
                         None if requests.reconfigure => break,
                         None => {}
                     },
                     () = &mut wait => break,
-                    _ = ended.changed() => break 'split,
+                    _ = ended.changed() => break 'generate,
                 }
             }
         }
-        heart.call("stop", running.stop()).await;
+
+        watchdog.call("stop", running.stop()).await;
         result
     });
     (RunningConnector { _end: end }, async move { isolated.ended().await })
 }
 
-fn checked(tasks: Vec<Properties>, tasks_max: usize, config: &Config) -> Result<Vec<Properties>> {
+fn enforce_tasks_max(tasks: Vec<Properties>, tasks_max: usize, config: &Config) -> Result<Vec<Properties>> {
     if tasks.len() <= tasks_max {
         return Ok(tasks);
     }

@@ -15,6 +15,7 @@ use crate::plugin::Plugin;
 /// The prefix of a worker's converter settings that apply to connectors from before 1.1, in place of those without it.
 pub const LEGACY_PREFIX: &str = "legacy.";
 
+/// The class and the settings of one converter.
 pub(super) struct ConverterChoice {
     class: String,
     pub(super) settings: Properties,
@@ -48,7 +49,7 @@ impl ConverterChoice {
         self
     }
 
-    /// `part` is `key`, `value` or `header`.
+    /// Returns the converter that a connector uses for `part`, which is `key`, `value` or `header`.
     pub(super) fn of_connector(worker: &WorkerConfig, connector: &Config, part: &str) -> Self {
         let key = format!("{part}.converter");
         let own = connector.with_prefix(&format!("{key}."));
@@ -81,8 +82,9 @@ impl ConverterChoice {
         Self { class: class.trim().to_owned(), settings, is_named: true }
     }
 
-    /// Whether the connector's settings apply to the worker's class. Apache Kafka ignores them, and another class than JSON's could
-    /// send the worker's login to an address that the connector chose.
+    /// Returns whether the connector's converter settings apply although the class is the worker's. Apache Kafka
+    /// ignores such settings. Here they apply only to `JsonConverter`, because another class could send the worker's
+    /// login to an address that the connector chose.
     fn takes_overrides(&self, worker: &WorkerConfig, connector: &Config) -> bool {
         has_schema_headers(worker, connector) && self.is("JsonConverter")
     }
@@ -92,7 +94,8 @@ impl ConverterChoice {
         class(&self.class) == class(name)
     }
 
-    /// Returns `None` unless the built-in converter writes JSON without an envelope.
+    /// Returns the encoding of payloads if this is the built-in converter for JSON without an envelope, and otherwise
+    /// `None`.
     pub(super) fn schemaless_encoding(&self) -> Option<Encoding> {
         let is_replaced = crate::external::converters().iter().any(|plugin| plugin.class == self.class);
         if !self.is("JsonConverter") || is_replaced {
@@ -120,13 +123,16 @@ pub(crate) fn converter(
     if choice.is_named {
         return Ok(converter);
     }
+
     for (name, value) in connector.with_prefix(&format!("{key}.")) {
         if choice.settings.get(&name) != Some(&value) && name != "plugin.version" {
             let message = format_args!("it has no effect, unless the connector also sets {key}");
             connector.warnings().warn(&format!("{key}.{name}"), message);
         }
     }
-    // Elsewhere, the consumers of an existing mirror may rely on the converters that the worker's file names.
+
+    // A mirror copies bytes unchanged. The exception is a mirror from before 1.1 on a worker without schema headers,
+    // whose consumers may rely on the converters that the worker's file names.
     let copies_bytes = connector.created_by() >= Release::V1_1 || worker.values().boolean(SCHEMA_HEADERS);
     if copies_bytes && plugin.class.starts_with("org.apache.kafka.connect.mirror.") {
         return Ok(Box::new(RawBytes(converter)));
@@ -134,7 +140,8 @@ pub(crate) fn converter(
     Ok(converter)
 }
 
-/// Writes bytes unchanged. What a transform has made of them goes through the inner converter.
+/// A converter that writes bytes unchanged. A value that a transform has turned into another type goes through the
+/// inner converter.
 struct RawBytes(Box<dyn Converter>);
 
 impl Converter for RawBytes {

@@ -42,7 +42,7 @@ impl Stage {
 }
 
 /// A task's error handling policy.
-pub(super) struct Errors {
+pub(super) struct ErrorHandler {
     task: TaskId,
     retry_timeout: Option<Duration>,
     delay_max: Duration,
@@ -62,7 +62,7 @@ struct DeadLetters {
 /// The initial retry backoff, which doubles.
 const FIRST_DELAY: Duration = Duration::from_millis(300);
 
-impl Errors {
+impl ErrorHandler {
     /// Reads the policy from a connector's configuration, and creates the dead letter topic if it does not
     /// exist.
     pub(super) async fn new(setup: &TaskSetup, config: &Config) -> Result<Self> {
@@ -74,7 +74,7 @@ impl Errors {
         };
         Ok(Self {
             task: setup.id.clone(),
-            // `None` retries forever.
+            // A negative timeout becomes `None`, which retries forever.
             retry_timeout: u64::try_from(timeout).ok().map(Duration::from_millis),
             delay_max: config.millis("errors.retry.delay.max.ms"),
             tolerate: config.string("errors.tolerance") == "all",
@@ -116,7 +116,9 @@ impl Errors {
                 place.map(|(partition, offset)| format!(" of {partition}@{offset}")).unwrap_or_default();
             tracing::error!(task = %self.task, stage = stage.name(), %error, "a record{place} cannot be handled");
         }
-        // An unavailable schema registry, or a plugin's crashed process, says nothing about the record.
+
+        // A retriable or fatal error of a conversion is never skipped. An unavailable schema registry, or a plugin's
+        // crashed process, says nothing about the record.
         let is_conversion =
             matches!(stage, Stage::KeyConverter | Stage::ValueConverter | Stage::Transformation);
         if !self.tolerate
@@ -124,19 +126,23 @@ impl Errors {
         {
             return Err(error);
         }
+
         TaskMetrics::add(&metrics.records_skipped, 1);
         self.warnings.skipped(self.dead_letters.as_ref().map(|queue| queue.topic.as_str()), &error);
         let skipped = metrics.records_skipped.load(std::sync::atomic::Ordering::Relaxed);
         if !self.log && skipped.is_power_of_two() {
             tracing::warn!(task = %self.task, stage = stage.name(), skipped, "records are skipped; errors.log.enable=true logs each cause");
         }
+
         let Some(dead_letters) = &self.dead_letters else { return Ok(()) };
         let mut letter = letter();
         letter.topic = dead_letters.topic.as_str().into();
         letter.partition = None;
         if dead_letters.headers {
-            self.describe(&mut letter, stage, &error, origin);
+            self.add_context_headers(&mut letter, stage, &error, origin);
         }
+
+        // A dead letter that is itself refused, for example for its size, is sent again in a shortened form.
         let send = async |letter| dead_letters.producer.send(letter).await?.await;
         let mut written = send(letter.clone()).await;
         if written.as_ref().is_err_and(is_record_error) {
@@ -148,7 +154,7 @@ impl Errors {
         Ok(())
     }
 
-    fn describe(
+    fn add_context_headers(
         &self,
         letter: &mut Record,
         stage: Stage,

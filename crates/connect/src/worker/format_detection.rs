@@ -31,7 +31,8 @@ pub(crate) struct FormatDetection {
     json_parts: Vec<Part>,
     schemas: SchemaReader,
     prefers_plain_json: bool,
-    /// Views had no types before 1.2, so the columns of an older sink are made for their plain JSON.
+    /// Whether the schema headers of SQL views are used. Views had no types before 1.2, so the columns of an older
+    /// sink are made for their plain JSON.
     reads_types_of_views: bool,
     warnings: Warnings,
 }
@@ -41,7 +42,7 @@ struct Formats {
     json: JsonConverter,
     unwraps_envelopes: bool,
     registry_choice: ConverterChoice,
-    /// Created for the first record with an id.
+    /// The converter for records with a schema registry's id. It is created for the first such record.
     registry: Option<Box<dyn Converter>>,
 }
 
@@ -85,7 +86,7 @@ impl FormatDetection {
         self.prefers_plain_json = true;
     }
 
-    /// Reads a record's key or value. `configured` does that if the part's format is not detected.
+    /// Reads a record's key or value. The `configured` converter reads it if detection does not apply to this part.
     pub(crate) async fn read(
         &mut self,
         record: &ConsumerRecord,
@@ -109,6 +110,8 @@ impl FormatDetection {
             }
             return result;
         };
+
+        // JSON whose schema header still describes its bytes is read with that schema.
         let subject = || format!("a {part} of {}", record.topic);
         if !self.prefers_plain_json
             && let Some(reference) = schema_reference(record, part)
@@ -128,6 +131,8 @@ impl FormatDetection {
                     .warn(&subject(), "it was rewritten, so the schema of its source does not apply");
             }
         }
+
+        // A key in no known format is read as text, or else as bytes.
         match formats.read(record, part, bytes) {
             Err(error) if part == Part::Key && error.kind() == ErrorKind::Data => {
                 if let Some(text) = std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')) {
@@ -143,7 +148,7 @@ impl FormatDetection {
 }
 
 impl Formats {
-    /// Returns `None` if the connector or the worker has chosen a format.
+    /// Returns the formats to detect for one part, or `None` if the connector or the worker has chosen a format.
     fn of(worker: &WorkerConfig, config: &Config, part: Part, types: Types) -> Result<Option<Self>> {
         let choice = ConverterChoice::of_connector(worker, config, part.name());
         let default = ConverterChoice::of_worker(worker, Release::CURRENT, part.name());
@@ -154,9 +159,11 @@ impl Formats {
         {
             return Ok(None);
         }
+
         let own = config.with_prefix(&format!("{part}.converter."));
         let unwraps_envelopes =
             own.get("schemas.enable").is_none_or(|value| value.trim().eq_ignore_ascii_case("true"));
+
         // The worker's login must not go to an address that the connector chose.
         let has_address = own.keys().any(|name| name.ends_with(".url") || name.contains("proxy."));
         let json = JsonConverter::parse(&choice.settings)?;
@@ -173,7 +180,8 @@ impl Formats {
             return self.json.read_any(bytes, self.unwraps_envelopes);
         }
         match self.registry()?.read_with_headers(&record.topic, Some(bytes), &record.headers) {
-            // An id in a header outlives a rewrite as well.
+            // The record may be JSON after all: an application that rewrites a record can keep a header with the old
+            // schema id.
             Err(error) if error.kind() == ErrorKind::Data => {
                 self.json.read_any(bytes, self.unwraps_envelopes).map_err(|_| error)
             }
@@ -201,7 +209,8 @@ pub(super) fn bytes_of(record: &ConsumerRecord, part: Part) -> Option<&Bytes> {
     }
 }
 
-/// Finds a registry's id. The id 0 is rather the start of a serialized long.
+/// Finds a schema registry's id in a key or value. The id 0 is ignored, because such bytes are more likely the start
+/// of a serialized long.
 pub(super) fn registry_frame<'a>(bytes: &'a [u8], id_header: Option<&'a [u8]>) -> Option<Frame<'a>> {
     Frame::parse(bytes, id_header).ok().filter(|frame| frame.id != SchemaId::Number(0))
 }

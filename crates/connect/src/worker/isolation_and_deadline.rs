@@ -1,8 +1,8 @@
 //! Gives each connector and task its own thread and runtime, so that a panic, an endless loop or a blocking
 //! call fails only that one.
 //!
-//! A thread cannot be killed. An abandoned one continues until its call returns, but its results are ignored.
-//! Its clients send nothing meanwhile, because the stuck thread is the one that drives their runtime.
+//! A thread cannot be killed. An abandoned thread continues until its call returns, but its results are ignored. The
+//! task's clients send nothing meanwhile, because the stuck thread is the one that drives their runtime.
 
 use std::cell::RefCell;
 use std::panic::{self, PanicHookInfo};
@@ -18,20 +18,21 @@ use crate::error::{Error, Result};
 
 /// The state that the thread shares with its watchdog.
 #[derive(Debug, Default)]
-pub(super) struct Heart {
+pub(super) struct WatchdogState {
     /// The name and start time of the connector call in progress.
     call: Mutex<Option<(&'static str, Instant)>>,
     panic: Mutex<Option<String>>,
     panicked: Notify,
-    given_up: AtomicBool,
+    is_abandoned: AtomicBool,
 }
 
 thread_local! {
-    /// Set on threads that belong to a task, those for blocking work included.
-    static HEART: RefCell<Option<Arc<Heart>>> = const { RefCell::new(None) };
+    /// The state of the task to which the current thread belongs. It is also set on the task's threads for blocking
+    /// work.
+    static WATCHDOG_STATE: RefCell<Option<Arc<WatchdogState>>> = const { RefCell::new(None) };
 }
 
-impl Heart {
+impl WatchdogState {
     /// Awaits a connector call. [`Isolated::ended`] detects when it exceeds the deadline.
     pub(super) async fn call<T>(&self, name: &'static str, call: impl Future<Output = T>) -> T {
         *self.call.lock() = Some((name, Instant::now()));
@@ -47,14 +48,15 @@ impl Heart {
     }
 
     /// Returns whether this thread has been abandoned. If so, it must not write anything.
-    pub(super) fn is_given_up(&self) -> bool {
-        self.given_up.load(Ordering::Acquire)
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Acquire)
     }
 
-    fn late(&self, deadline: Duration) -> Option<Error> {
+    /// Returns an error if the connector call in progress has exceeded the deadline.
+    fn deadline_error(&self, deadline: Duration) -> Option<Error> {
         let (name, since) = (*self.call.lock())?;
-        let late = since.elapsed() > deadline;
-        late.then(|| {
+        let is_late = since.elapsed() > deadline;
+        is_late.then(|| {
             Error::fatal(format!(
                 "{name} has not returned for {} s: the task is abandoned",
                 deadline.as_secs()
@@ -66,46 +68,50 @@ impl Heart {
 /// A future that runs on its own thread.
 #[derive(Debug)]
 pub(super) struct Isolated {
-    heart: Arc<Heart>,
+    watchdog: Arc<WatchdogState>,
     result: oneshot::Receiver<Result<()>>,
     deadline: Duration,
 }
 
 /// How often the watchdog checks the call deadline.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const WATCHDOG_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Isolated {
-    /// Starts a thread of the connector `name` that runs the future that `main` returns, unless it is suspended.
+    /// Starts a thread for the connector `name`, which runs the future that `main` returns. If the connector is
+    /// suspended, no thread starts and the result is an error.
     pub(super) fn start<F: Future<Output = Result<()>>>(
         name: &str,
         deadline: Duration,
-        main: impl FnOnce(Arc<Heart>) -> F + Send + 'static,
+        main: impl FnOnce(Arc<WatchdogState>) -> F + Send + 'static,
     ) -> Self {
         listen_for_panics();
-        let heart = Arc::new(Heart::default());
+        let watchdog = Arc::new(WatchdogState::default());
         let (done, result) = oneshot::channel();
+
         if let Some(reason) = suspension::reason(name) {
             let _ = done.send(Err(Error::config(format!("{reason}. Restart or change it to try again."))));
-            return Self { heart, result, deadline };
+            return Self { watchdog, result, deadline };
         }
-        let (own, work) = (heart.clone(), name.to_owned());
-        // Linux limits thread names to 15 bytes, and a NUL in one is a panic.
+
+        let (thread_state, work) = (watchdog.clone(), name.to_owned());
+        // Linux limits thread names to 15 bytes, and a NUL in a name causes a panic.
         let thread = std::thread::Builder::new()
             .name(name.chars().filter(|letter| !letter.is_control()).take(15).collect());
         let started = thread.spawn(move || {
-            HEART.with(|heart| *heart.borrow_mut() = Some(own.clone()));
+            WATCHDOG_STATE.with(|watchdog| *watchdog.borrow_mut() = Some(thread_state.clone()));
             suspension::enter(&work);
-            let helpers = own.clone();
+            let helper_state = thread_state.clone();
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .on_thread_start(move || {
                     suspension::enter(&work);
-                    HEART.with(|heart| *heart.borrow_mut() = Some(helpers.clone()));
+                    WATCHDOG_STATE.with(|watchdog| *watchdog.borrow_mut() = Some(helper_state.clone()));
                 })
                 .build();
+
             let outcome = match runtime {
                 Ok(runtime) => {
-                    let outcome = runtime.block_on(main(own));
+                    let outcome = runtime.block_on(main(thread_state));
                     // A normal shutdown would wait forever for a blocking read, such as from a terminal.
                     runtime.shutdown_background();
                     outcome
@@ -114,24 +120,25 @@ impl Isolated {
             };
             let _ = done.send(outcome);
         });
+
         if let Err(error) = started {
             let (done, result) = oneshot::channel();
             let _ = done.send(Err(Error::retriable(format!("cannot spawn a thread: {error}"))));
-            return Self { heart, result, deadline };
+            return Self { watchdog, result, deadline };
         }
-        Self { heart, result, deadline }
+        Self { watchdog, result, deadline }
     }
 
     /// Waits until the future completes, panics or exceeds the call deadline.
     pub(super) async fn ended(&mut self) -> Result<()> {
-        let mut look = tokio::time::interval(LOOK_EVERY);
+        let mut watchdog_timer = tokio::time::interval(WATCHDOG_INTERVAL);
         loop {
             tokio::select! {
                 biased;
-                _ = self.heart.panicked.notified() => return Err(self.panic()),
+                _ = self.watchdog.panicked.notified() => return Err(self.panic()),
                 result = &mut self.result => return result.unwrap_or_else(|_| Err(self.panic())),
-                _ = look.tick() => if let Some(error) = self.heart.late(self.deadline) {
-                    self.heart.given_up.store(true, Ordering::Release);
+                _ = watchdog_timer.tick() => if let Some(error) = self.watchdog.deadline_error(self.deadline) {
+                    self.watchdog.is_abandoned.store(true, Ordering::Release);
                     return Err(error);
                 },
             }
@@ -139,15 +146,15 @@ impl Isolated {
     }
 
     fn panic(&self) -> Error {
-        self.heart.given_up.store(true, Ordering::Release);
-        let text = self.heart.panic.lock().clone();
+        self.watchdog.is_abandoned.store(true, Ordering::Release);
+        let text = self.watchdog.panic.lock().clone();
         Error::fatal(format!("the connector panicked: {}", text.as_deref().unwrap_or("no panic message")))
     }
 }
 
 impl Drop for Isolated {
     fn drop(&mut self) {
-        self.heart.given_up.store(true, Ordering::Release);
+        self.watchdog.is_abandoned.store(true, Ordering::Release);
     }
 }
 
@@ -158,11 +165,12 @@ fn listen_for_panics() {
     ONCE.call_once(|| {
         let before = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            let heart = HEART.with(|heart| heart.try_borrow().ok().and_then(|heart| heart.clone()));
-            match heart {
-                Some(heart) => {
-                    *heart.panic.lock() = Some(describe(info));
-                    heart.panicked.notify_one();
+            let watchdog = WATCHDOG_STATE
+                .with(|watchdog| watchdog.try_borrow().ok().and_then(|watchdog| watchdog.clone()));
+            match watchdog {
+                Some(watchdog) => {
+                    *watchdog.panic.lock() = Some(describe(info));
+                    watchdog.panicked.notify_one();
                     while cfg!(panic = "abort") {
                         std::thread::park();
                     }
@@ -192,7 +200,7 @@ mod tests {
     use super::*;
 
     async fn outcome<F: Future<Output = Result<()>>>(
-        main: impl FnOnce(Arc<Heart>) -> F + Send + 'static,
+        main: impl FnOnce(Arc<WatchdogState>) -> F + Send + 'static,
     ) -> String {
         let mut isolated = Isolated::start("test", Duration::from_millis(100), main);
         isolated.ended().await.map_or_else(|error| error.to_string(), |()| "ok".to_owned())
@@ -203,22 +211,23 @@ mod tests {
         assert_eq!(outcome(|_| async { Ok(()) }).await, "ok");
         assert_eq!(outcome(|_| async { Err(Error::fatal("no disk")) }).await, "no disk");
         let panicked =
-            outcome(|heart| async move { heart.call("put", async { panic!("index {}", 7) }).await }).await;
+            outcome(|watchdog| async move { watchdog.call("put", async { panic!("index {}", 7) }).await })
+                .await;
         assert!(panicked.starts_with("the connector panicked: index 7 ("), "{panicked}");
         let spawned = outcome(|_| async {
             tokio::spawn(async { panic!("aside") }).await.map_err(|_| Error::fatal(""))
         });
         assert!(spawned.await.starts_with("the connector panicked: aside ("));
         // One call that never completes, and one that blocks its thread.
-        let late = "poll has not returned for 0 s: the task is abandoned";
+        let deadline_error = "poll has not returned for 0 s: the task is abandoned";
         assert_eq!(
-            outcome(|heart| async move { heart.call("poll", std::future::pending()).await }).await,
-            late
+            outcome(|watchdog| async move { watchdog.call("poll", std::future::pending()).await }).await,
+            deadline_error
         );
-        let blocks = |heart: Arc<Heart>| async move {
-            heart.call("poll", async { std::thread::park_timeout(Duration::from_secs(5)) }).await;
+        let blocks = |watchdog: Arc<WatchdogState>| async move {
+            watchdog.call("poll", async { std::thread::park_timeout(Duration::from_secs(5)) }).await;
             Ok(())
         };
-        assert_eq!(outcome(blocks).await, late);
+        assert_eq!(outcome(blocks).await, deadline_error);
     }
 }

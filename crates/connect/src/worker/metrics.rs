@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($name:ident $about:literal,)*) => {
-        /// A task's counters. They reset when it restarts.
+        /// A task's counters, which reset when the task restarts.
         #[derive(Debug, Default)]
         pub(crate) struct TaskMetrics {
             $(#[doc = $about] pub $name: AtomicU64,)*

@@ -18,16 +18,16 @@ pub(crate) trait OffsetStore: Send + Sync {
     /// Returns a connector's offsets, including all that any worker stored before this call.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// The offsets cannot be read.
     async fn read(&self, connector: &str) -> Result<StoredOffsets>;
 
-    /// Stores offsets. They are durable when it returns.
+    /// Stores offsets, which are durable when the call returns.
     ///
     /// # Errors
     /// A failed write. The previous offsets remain.
     async fn store(&self, connector: &str, offsets: Vec<SourceOffset>) -> Result<()>;
 
-    /// Returns the records that store these offsets, to be sent in the source's transaction. They are empty
-    /// if the store has no topic.
+    /// Returns the records that store these offsets, to be sent in the source's transaction. There are none if the
+    /// store has no topic.
     fn records(&self, connector: &str, offsets: Vec<SourceOffset>) -> Vec<Record>;
 }

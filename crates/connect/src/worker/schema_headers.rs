@@ -18,9 +18,9 @@ use crate::data::{SchemaAndValue, SchemaRef, Value};
 use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 
-/// So many schemas of a topic are recognized without hashing them again.
+/// How many recent schemas of a topic are recognized without hashing them again.
 const RECENT_MAX: usize = 64;
-/// Bounds what a task stores for a topic whose schemas are inferred from each record.
+/// The most schemas that a task stores for one topic. The limit matters if a schema is inferred from each record.
 const SCHEMAS_PER_TOPIC_MAX: usize = 10_000;
 
 pub(super) struct SchemaHeaders {
@@ -30,7 +30,8 @@ pub(super) struct SchemaHeaders {
     store: Store,
 }
 
-/// In both collections, `None` stands for a schema that could not be stored.
+/// The schemas that a task has met in one topic. In both collections, `None` stands for a schema that could not be
+/// stored.
 #[derive(Default)]
 struct TopicSchemas {
     recent: VecDeque<(SchemaRef, Option<SchemaHash>)>,
@@ -39,7 +40,7 @@ struct TopicSchemas {
 
 struct Store {
     access: Access,
-    /// Opened for the first schema.
+    /// The writer of the schema topic, which is opened when the first schema is stored.
     writer: Option<SchemaWriter>,
     warnings: Warnings,
 }
@@ -63,7 +64,7 @@ impl SchemaHeaders {
         Some(Self { key, value, topics: HashMap::new(), store })
     }
 
-    /// `serialized` is what the converters made of `record`.
+    /// Adds the schema header to `serialized`, which is what the converters made of `record`.
     pub(super) async fn add(&mut self, record: &ConnectRecord, serialized: &mut Record) -> Result<()> {
         let known = self.topics.entry(record.topic.clone()).or_default();
         let mut header = String::new();
@@ -81,6 +82,7 @@ impl SchemaHeaders {
                 SchemaReference::new(hash, encoding, bytes).append_to(&mut header, part);
             }
         }
+
         if !header.is_empty() {
             serialized.headers.retain(|other| other.key != schema_header::NAME);
             serialized
@@ -96,13 +98,15 @@ fn needed_schema<'a>(data: &'a SchemaAndValue, serialized: &[u8]) -> Option<&'a 
     match &data.value {
         Value::Struct(row) => Some(row.schema()),
         Value::String(_) | Value::Boolean(_) => None,
-        // A mirror's copy.
+        // Bytes that were written unchanged, as a mirror writes them, need no schema.
         Value::Bytes(bytes) if bytes.len() == serialized.len() => None,
         _ => data.schema.as_ref(),
     }
 }
 
 impl TopicSchemas {
+    /// Returns the index of a recent schema. An equal schema at another address replaces the entry, so that the next
+    /// lookup only compares pointers.
     fn find_recent(&mut self, schema: &SchemaRef) -> Option<usize> {
         if let Some(index) = self.recent.iter().position(|(known, _)| Arc::ptr_eq(known, schema)) {
             return Some(index);
@@ -123,6 +127,7 @@ impl TopicSchemas {
                 None
             }
         };
+
         self.recent.truncate(RECENT_MAX - 1);
         self.recent.push_front((schema.clone(), hash));
         Ok(0)
@@ -138,6 +143,7 @@ impl TopicSchemas {
         if self.all.len() >= SCHEMAS_PER_TOPIC_MAX {
             return Err(Error::data(format!("a topic has more than {SCHEMAS_PER_TOPIC_MAX} schemas")));
         }
+
         let written = store.write(hash, schema_json).await;
         if !written.as_ref().is_err_and(Error::is_retriable) {
             self.all.insert(hash, written.is_ok().then_some(hash));
@@ -148,7 +154,7 @@ impl TopicSchemas {
 
 impl Store {
     async fn write(&mut self, hash: SchemaHash, schema_json: Vec<u8>) -> Result<()> {
-        // A sink must be able to read it back.
+        // The schema is parsed first, because a sink must be able to read it back.
         json::read_schema(&String::from_utf8_lossy(&schema_json))?;
         let writer = match &mut self.writer {
             Some(writer) => writer,

@@ -24,7 +24,7 @@ use crate::data::SchemaRef;
 use crate::error::{Error, Result};
 
 const CLIENT_ID: &str = "connect-schemas";
-/// A mirror may copy a record before its schema.
+/// How long a reader waits for a missing schema, because a mirror may copy a record before its schema.
 const MIRROR_DELAY_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -44,7 +44,8 @@ pub(super) struct Access {
 }
 
 impl Access {
-    /// In the worker's cluster, the topic is used with the worker's login, as its other topics are.
+    /// Returns the settings with which to use the schema topic. In the worker's own cluster, that topic is used with
+    /// the worker's login, as the worker's other topics are.
     async fn resolve(&self) -> Result<Self> {
         let worker = self.worker.for_itself()?;
         let admin = client_configs::admin(&worker, &Properties::new())?.admin().await?;
@@ -74,7 +75,7 @@ impl SchemaWriter {
         Ok(Self { producer, topic })
     }
 
-    /// Returns once the record is committed.
+    /// Writes a record, and returns once it is committed.
     pub(super) async fn write(&self, key: String, json: Vec<u8>) -> Result<()> {
         let record = Record::new(self.topic.as_str()).key(key).value(json);
         let written = async { self.producer.send(record).await?.await }.await;
@@ -84,7 +85,7 @@ impl SchemaWriter {
     }
 }
 
-/// Reads the topics only when it meets an unknown hash.
+/// Looks schemas up by their hashes. The schema topics are read only when a hash is unknown.
 pub(super) struct SchemaReader {
     access: Access,
     parsed: HashMap<SchemaHash, SchemaRef>,
@@ -97,7 +98,8 @@ impl SchemaReader {
         Self { access, parsed: HashMap::new(), stored: HashMap::new(), positions: HashMap::new() }
     }
 
-    /// A missing schema is a fatal error: the record is not at fault, and a restart may find the schema.
+    /// Returns the schema with this hash. A missing schema is a fatal error: the record is not at fault, and a restart
+    /// may find the schema.
     pub(super) async fn get(&mut self, hash: SchemaHash) -> Result<SchemaRef> {
         if let Some(schema) = self.parsed.get(&hash) {
             return Ok(schema.clone());
@@ -122,6 +124,7 @@ impl SchemaReader {
         options.auto_offset_reset = AutoOffsetReset::Earliest;
         options.isolation_level = IsolationLevel::ReadUncommitted;
         let mut consumer = options.build().await?;
+
         let deadline = Instant::now() + MIRROR_DELAY_MAX;
         loop {
             let mut cause = Error::fatal("no topic that the worker may read has it");
@@ -134,10 +137,11 @@ impl SchemaReader {
                     return Ok(());
                 }
             }
+
             if Instant::now() >= deadline {
                 return Err(cause);
             }
-            // A topic may have been recreated.
+            // The next attempt reads from the start, because a topic may have been recreated.
             self.positions.clear();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -155,7 +159,7 @@ impl SchemaReader {
                 }
                 for value in consumer.poll(POLL_INTERVAL).await?.into_iter().filter_map(|record| record.value)
                 {
-                    // A slice would keep the whole fetch response in memory.
+                    // The value is copied, because a slice would keep the whole fetch response in memory.
                     self.stored
                         .entry(SchemaHash::of(&value))
                         .or_insert_with(|| Bytes::copy_from_slice(&value));

@@ -1,6 +1,6 @@
 //! The loop of a sink task: consumer, converters, transforms, `put`, and offset commits.
 //!
-//! The rebalance listener is called during a poll, so it shares the sink with the loop ([`Core`]). Invariant:
+//! The rebalance listener is called during a poll, so it shares the sink with the loop ([`SinkState`]). Invariant:
 //! an offset is committed only after its records went through `put` and then `pre_commit`.
 
 pub(super) mod copies;
@@ -27,10 +27,10 @@ use tokio::time::Instant;
 
 use super::client_configs;
 use super::converter_choice::ConverterChoice;
-use super::error_tolerance_and_dlq::{Errors, Stage, as_text};
+use super::error_tolerance_and_dlq::{ErrorHandler, Stage, as_text};
 use super::format_detection::{FormatDetection, bytes_of, registry_frame};
 use super::metrics::TaskMetrics;
-use super::task::{Task, Wanted};
+use super::task::{TargetState, Task};
 use crate::connector::{ErrantRecordReporter, SinkOffsets, SinkTask, SinkTaskContext};
 use crate::converter::schema_header;
 use crate::data::Headers;
@@ -39,11 +39,12 @@ use crate::record::{ConnectRecord, SinkRecord};
 use crate::status::State;
 
 /// The state that the loop shares with the rebalance listener.
-struct Core {
+struct SinkState {
     task: Task,
     sink: Box<dyn SinkTask>,
     context: SinkTaskContext,
     formats: FormatDetection,
+    /// The headers that the sink does not get. See [`hidden_headers`].
     hidden_headers: Vec<&'static str>,
     /// Records that `put` has not accepted yet.
     batch: Vec<SinkRecord>,
@@ -51,13 +52,14 @@ struct Core {
     read: SinkOffsets,
     /// The offsets after the records that `put` accepted.
     taken: SinkOffsets,
-    /// The part of `taken` that the sink has marked as durable. It is committed even after a failure.
+    /// The part of `taken` that the sink has marked as durable. These offsets are committed even after a failure.
     written: SinkOffsets,
     /// The last committed offsets, to which a rewind seeks.
     committed: SinkOffsets,
     /// The partitions that the sink has paused.
     paused: BTreeSet<TopicPartition>,
-    used: BTreeSet<Arc<str>>,
+    /// The topics whose permission has been checked, and that have been reported as active.
+    used_topics: BTreeSet<Arc<str>>,
     checked_destinations: HashSet<String>,
     /// The partitions of which a destination has no record, but whose offset a user has set.
     skipped_ahead: BTreeSet<TopicPartition>,
@@ -70,39 +72,56 @@ struct Core {
     copies: copies::CopyWatch,
 }
 
+/// The state of a `put` that is being retried.
+#[derive(Clone, Copy)]
+struct PutRetry {
+    /// When the next attempt is due.
+    due_at: Instant,
+    /// When the first attempt failed.
+    since: Instant,
+    /// The number of retries so far.
+    tries: u32,
+}
+
 /// The poll timeout. `put` is called even without records, so that a sink can act on elapsed time.
-const TURN: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The grace period of a `put` that is in progress when the task is stopped.
-const LAST_PUT: Duration = Duration::from_secs(1);
+const PUT_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs the task until it stops or fails.
 pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
     let (name, client_id) = (&task.setup.id.connector, format!("connector-consumer-{}", task.setup.id));
     let options = client_configs::consumer(&task.setup.worker, &task.setup.connector, name, &client_id)?;
     let has_reset_policy = client_configs::has_reset_policy(&task.setup.worker, &task.setup.connector)?;
+
+    // Earlier instances can be recognized only by the default client id, which is unique to the task.
     let group = options.group.group_id.clone().filter(|_| options.client.client_id == client_id);
     let mut consumer = options.build().await?;
     if let Some(group) = group {
-        succeed(Admin::of(consumer.cluster().clone()), &group, &client_id).await;
+        remove_earlier_instances(Admin::of(consumer.cluster().clone()), &group, &client_id).await;
     }
+
     let reporter = Reporter { errors: task.errors.clone(), metrics: task.metrics.clone() };
     let context = SinkTaskContext::new(Arc::new(reporter));
     let mut formats =
         FormatDetection::new(&task.setup.worker, &task.setup.plugin, &task.config, consumer.cluster())?;
     context.consumer().detects_formats = formats.applies_to(Part::Value);
     context.consumer().lease = task.setup.lease.clone();
-    task.retry("start", async || task.heart.call("start", sink.start(context.clone(), &task.config)).await)
-        .await?;
+    task.retry("start", async || {
+        task.watchdog.call("start", sink.start(context.clone(), &task.config)).await
+    })
+    .await?;
     if !sink.uses_schemas() {
         formats.ignore_schema_headers();
     }
+
     let hidden_headers = hidden_headers(&task, &formats);
     subscribe(&mut consumer, &task)?;
-    let heart = task.heart.clone();
+    let watchdog = task.watchdog.clone();
     let lease = task.setup.lease.clone();
     let interval = task.setup.worker.values().millis("offset.flush.interval.ms");
-    let core = Core {
+    let sink_state = SinkState {
         task,
         sink,
         context,
@@ -114,7 +133,7 @@ pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
         written: SinkOffsets::new(),
         committed: SinkOffsets::new(),
         paused: BTreeSet::new(),
-        used: BTreeSet::new(),
+        used_topics: BTreeSet::new(),
         checked_destinations: HashSet::new(),
         skipped_ahead: BTreeSet::new(),
         has_reset_policy,
@@ -123,23 +142,27 @@ pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
         tombstones: tombstones::TombstoneWatch::default(),
         copies: copies::CopyWatch::default(),
     };
-    let core = Arc::new(Mutex::new(core));
-    consumer.on_rebalance(Listener(core.clone()))?;
-    let result = work(&mut consumer, &core, interval).await;
-    if heart.is_given_up() {
+
+    let sink_state = Arc::new(Mutex::new(sink_state));
+    consumer.on_rebalance(Listener(sink_state.clone()))?;
+    let result = work(&mut consumer, &sink_state, interval).await;
+    if watchdog.is_abandoned() {
         return result;
     }
-    // A bad record leaves earlier batches intact. After any other error, what the sink buffers is in doubt.
-    // Without the lease, it may be older than what a successor has written.
+
+    // Closing the consumer commits offsets. After a bad record, earlier batches are intact and may be committed. After
+    // any other error, what the sink buffers is in doubt. Without the lease, the buffered records may be older than
+    // what a successor has written.
     if result.as_ref().is_err_and(|error| error.kind() != ErrorKind::Data) || !lease.is_held() {
-        core.lock().await.discard_unconfirmed();
+        sink_state.lock().await.discard_unconfirmed();
     }
     let closed = consumer.close().await;
-    heart.call("stop", core.lock().await.sink.stop()).await;
+    watchdog.call("stop", sink_state.lock().await.sink.stop()).await;
     result.and(closed.map_err(Error::from))
 }
 
-/// The headers that describe a record's bytes. They would be wrong for the copy of a sink that gets decoded values.
+/// Returns the names of the headers that describe a record's bytes. A sink that gets decoded values must not copy
+/// these headers, because they would not describe its output.
 fn hidden_headers(task: &Task, formats: &FormatDetection) -> Vec<&'static str> {
     let mut names = Vec::new();
     for part in [Part::Key, Part::Value] {
@@ -157,7 +180,7 @@ fn hidden_headers(task: &Task, formats: &FormatDetection) -> Vec<&'static str> {
 
 /// Removes the task's earlier instances from its group. After a worker crash, they would hold their
 /// partitions until the session timeout.
-async fn succeed(admin: Admin, group: &str, client_id: &str) {
+async fn remove_earlier_instances(admin: Admin, group: &str, client_id: &str) {
     let Some(Ok(described)) = admin.describe_consumer_groups(&[group]).await.remove(group) else { return };
     let members = described.members.into_iter();
     let earlier: Vec<_> = members
@@ -183,87 +206,97 @@ fn subscribe(consumer: &mut Consumer, task: &Task) -> Result<()> {
 
 /// Completes when the grace period after a stop request has elapsed. The rebalance must not wait for an
 /// unavailable external system.
-async fn too_late(wanted: &mut watch::Receiver<Wanted>) {
-    let _ = wanted.wait_for(|wanted| *wanted == Wanted::End).await;
-    tokio::time::sleep(LAST_PUT).await;
+async fn grace_period_elapsed(wanted: &mut watch::Receiver<TargetState>) {
+    let _ = wanted.wait_for(|wanted| *wanted == TargetState::Stop).await;
+    tokio::time::sleep(PUT_GRACE_PERIOD).await;
 }
 
-async fn work(consumer: &mut Consumer, core: &Arc<Mutex<Core>>, interval: Duration) -> Result<()> {
-    let mut wanted = core.lock().await.task.wanted.clone();
+/// Polls, converts, puts and commits until the task is asked to stop.
+async fn work(consumer: &mut Consumer, sink_state: &Arc<Mutex<SinkState>>, interval: Duration) -> Result<()> {
+    let mut wanted = sink_state.lock().await.task.wanted.clone();
     let (mut commit_at, mut shown) = (Instant::now() + interval, None);
-    // After a failed `put`: the time of the retry, the time of the first failure, and the number of retries.
-    let mut retry: Option<(Instant, Instant, u32)> = None;
+    let mut retry: Option<PutRetry> = None;
     let mut held = false;
-    let permit = core.lock().await.task.setup.permit.clone();
-    let lease = core.lock().await.task.setup.lease.clone();
+    let permit = sink_state.lock().await.task.setup.permit.clone();
+    let lease = sink_state.lock().await.task.setup.lease.clone();
     loop {
-        let now = core.lock().await.task.wanted();
-        let state = if now == Wanted::Pause { State::Paused } else { State::Running };
-        if now == Wanted::End {
+        let target = sink_state.lock().await.task.wanted();
+        let state = if target == TargetState::Pause { State::Paused } else { State::Running };
+        if target == TargetState::Stop {
             return Ok(());
         }
         if shown != Some(state) {
-            core.lock().await.task.state(state);
+            sink_state.lock().await.task.state(state);
             shown = Some(state);
         }
+
         // Polling with paused partitions keeps the task in its group.
         let throttled_until = permit.throttle_time(QuotaType::Fetch).map(|time| Instant::now() + time);
-        let hold = now == Wanted::Pause || retry.is_some() || throttled_until.is_some() || !lease.is_held();
+        let hold =
+            target == TargetState::Pause || retry.is_some() || throttled_until.is_some() || !lease.is_held();
         if hold {
             consumer.pause(&consumer.assignment())?;
         } else if held {
-            let paused = core.lock().await.paused.clone();
+            let paused = sink_state.lock().await.paused.clone();
             let all = consumer.assignment().into_iter().filter(|partition| !paused.contains(partition));
             consumer.resume(&all.collect::<Vec<_>>())?;
         }
         held = hold;
-        let until = [Some(commit_at), retry.map(|(at, ..)| at), throttled_until]
+
+        let until = [Some(commit_at), retry.map(|retry| retry.due_at), throttled_until]
             .into_iter()
             .flatten()
             .min()
             .unwrap_or(commit_at);
-        let wait =
-            if lease.is_held() { until.saturating_duration_since(Instant::now()).min(TURN) } else { TURN };
+        let wait = if lease.is_held() {
+            until.saturating_duration_since(Instant::now()).min(POLL_TIMEOUT)
+        } else {
+            POLL_TIMEOUT
+        };
         let records = tokio::select! {
             records = consumer.poll(wait) => records,
             _ = wanted.changed() => continue,
         };
-        let mut core = core.lock().await;
-        let records = records.map_err(|error| core.explain(consumer, error))?;
+
+        let mut sink_state = sink_state.lock().await;
+        let records = records.map_err(|error| sink_state.explain(consumer, error))?;
         let is_starved = records.is_empty() && !hold;
         if records.is_empty() {
-            core.pass_markers(consumer).await;
+            sink_state.pass_markers(consumer).await;
         }
-        core.context.consumer().group = consumer.group_metadata();
-        core.check_topics(consumer)?;
-        core.report_gaps(consumer, &records).await;
-        core.report_missed_tombstones(consumer, &records).await;
-        core.convert(records).await?;
+        sink_state.context.consumer().group = consumer.group_metadata();
+        sink_state.check_topics(consumer)?;
+        sink_state.report_gaps(consumer, &records).await;
+        sink_state.report_missed_tombstones(consumer, &records).await;
+        sink_state.convert(records).await?;
+
+        // Without the lease another worker may run this task, so nothing is written or committed.
         if !lease.is_held() {
             continue;
         }
-        if now == Wanted::Run && retry.is_none_or(|(at, ..)| Instant::now() >= at) {
+        if target == TargetState::Run && retry.is_none_or(|retry| Instant::now() >= retry.due_at) {
             retry = tokio::select! {
-                put = core.put(retry) => put?,
-                () = too_late(&mut wanted) => {
-                    core.discard_unconfirmed();
+                put = sink_state.put(retry) => put?,
+                () = grace_period_elapsed(&mut wanted) => {
+                    sink_state.discard_unconfirmed();
                     return Ok(());
                 }
             };
         }
-        core.check_destinations().await?;
-        let asked = core.follow(consumer)?;
-        if asked || Instant::now() >= commit_at {
-            core.commit(consumer, None).await?;
+
+        sink_state.check_destinations().await?;
+        let is_commit_requested = sink_state.apply_requests(consumer)?;
+        if is_commit_requested || Instant::now() >= commit_at {
+            sink_state.commit(consumer, None).await?;
             commit_at = Instant::now() + interval;
         }
         if retry.is_none() {
-            core.report_progress(consumer, is_starved);
+            sink_state.report_progress(consumer, is_starved);
         }
     }
 }
 
-impl Core {
+impl SinkState {
     /// Removes the records that the sink has marked as written from the batch.
     fn note_written(&mut self) {
         let (written, before) = (self.context.take_written(), self.batch.len());
@@ -282,7 +315,7 @@ impl Core {
         });
     }
 
-    /// Adds records to the batch.
+    /// Converts and transforms consumed records, and adds them to the batch.
     async fn convert(&mut self, records: Vec<ConsumerRecord>) -> Result<()> {
         TaskMetrics::add(&self.task.metrics.records_read, records.len());
         self.task.setup.permit.charge(QuotaType::Fetch, || records.iter().map(size).sum());
@@ -296,11 +329,12 @@ impl Core {
                 Some((partition, next)) if *partition == origin => *next = record.offset.0 + 1,
                 last => self.read.extend(last.replace((origin.clone(), record.offset.0 + 1))),
             }
-            if !self.used.contains(&record.topic) {
+            if !self.used_topics.contains(&record.topic) {
                 self.task.setup.permit.require_topic(Operation::Read, &record.topic)?;
-                self.used.insert(record.topic.clone());
+                self.used_topics.insert(record.topic.clone());
                 self.task.setup.listener.topic(&self.task.setup.id, &record.topic);
             }
+
             let offset = record.offset.0;
             let is_visible =
                 |header: &RecordHeader| self.hidden_headers.iter().all(|name| header.key != *name);
@@ -312,6 +346,7 @@ impl Core {
                     raw_headers.push(header);
                 }
             }
+
             match self.transform(&record, &raw_headers).await {
                 Ok(Some(converted)) => {
                     let original = self.task.errors.tolerates().then(|| Arc::new(record));
@@ -331,15 +366,18 @@ impl Core {
                 Err((stage, error)) => {
                     let (errors, metrics) = (&self.task.errors, &self.task.metrics);
                     let error = error.within(format!("{origin}@{offset}"));
-                    errors.skip(stage, error, Some((&origin, offset)), || letter(&record), metrics).await?;
+                    errors
+                        .skip(stage, error, Some((&origin, offset)), || dead_letter(&record), metrics)
+                        .await?;
                 }
             }
         }
+
         self.read.extend(last);
         if has_filtered {
-            self.task.setup.flow.accept();
+            self.task.setup.health.accept();
         }
-        let batch: usize = self.batch.iter().map(|one| one.record.memory_bytes()).sum();
+        let batch: usize = self.batch.iter().map(|record| record.record.memory_bytes()).sum();
         self.task.check_memory(batch + self.sink.kept_bytes())
     }
 
@@ -359,6 +397,7 @@ impl Core {
             .read(record, Part::Value, &*task.value)
             .await
             .map_err(|error| (Stage::ValueConverter, unreadable(error, record, Part::Value)))?;
+
         let mut headers = Headers::default();
         for header in raw_headers {
             let value = task.header.read(topic, header.value.as_ref());
@@ -367,6 +406,7 @@ impl Core {
                 value.map_err(|error| (Stage::HeaderConverter, error))?,
             );
         }
+
         let converted = ConnectRecord {
             topic: topic.clone(),
             partition: Some(record.partition.0),
@@ -379,19 +419,17 @@ impl Core {
     }
 
     /// Passes the batch to the sink. After a retriable error, returns the retry state.
-    async fn put(
-        &mut self,
-        retry: Option<(Instant, Instant, u32)>,
-    ) -> Result<Option<(Instant, Instant, u32)>> {
+    async fn put(&mut self, retry: Option<PutRetry>) -> Result<Option<PutRetry>> {
         self.check_copies().await?;
         let offered = self.batch.len() as u64;
-        let rejected_before = self.task.setup.flow.rejected();
-        let result = self.task.heart.call("put", self.sink.put(&self.batch)).await;
+        let rejected_before = self.task.setup.health.rejected();
+        let result = self.task.watchdog.call("put", self.sink.put(&self.batch)).await;
         self.note_written();
+
         let error = match result {
             Ok(()) => {
-                if offered > self.task.setup.flow.rejected() - rejected_before {
-                    self.task.setup.flow.accept();
+                if offered > self.task.setup.health.rejected() - rejected_before {
+                    self.task.setup.health.accept();
                 }
                 TaskMetrics::add(&self.task.metrics.records_written, self.batch.len());
                 self.taken.append(&mut self.read);
@@ -403,29 +441,33 @@ impl Core {
             }
             Err(error) => error,
         };
+
         if !error.is_retriable() {
             return Err(error);
         }
+
         // Retry an unavailable sink regardless of errors.retry.timeout: the records remain in Kafka.
-        let (since, tries) = retry.map_or((Instant::now(), 0), |(_, since, tries)| (since, tries + 1));
-        let wished = self.context.take_timeout().map(|timeout| Instant::now() + timeout);
-        let at = wished.or_else(|| self.task.errors.retry_at(since, tries));
-        let at = at.unwrap_or_else(|| Instant::now() + TURN * 2);
+        let (since, tries) = retry.map_or((Instant::now(), 0), |retry| (retry.since, retry.tries + 1));
+        let requested = self.context.take_timeout().map(|timeout| Instant::now() + timeout);
+        let due_at = requested
+            .or_else(|| self.task.errors.retry_at(since, tries))
+            .unwrap_or_else(|| Instant::now() + POLL_TIMEOUT * 2);
+
         tracing::warn!(task = %self.task.setup.id, %error, "put will be retried");
-        self.task.setup.flow.block(&error);
+        self.task.setup.health.block(&error);
         if tries == 0 {
             let place = self.batch.first().map(|first| format!(" at {}@{}", first.origin, first.offset));
-            self.task.say(
+            self.task.report_state(
                 State::Running,
                 Some(format!("the task is retrying{}: {error}", place.unwrap_or_default())),
             );
         }
         TaskMetrics::add(&self.task.metrics.retries, 1);
-        Ok(Some((at, since, tries)))
+        Ok(Some(PutRetry { due_at, since, tries }))
     }
 
     /// Applies the requests that the sink made through its context. Returns whether it requested a commit.
-    fn follow(&mut self, consumer: &mut Consumer) -> Result<bool> {
+    fn apply_requests(&mut self, consumer: &mut Consumer) -> Result<bool> {
         let requests = self.context.take_requests();
         let assigned: HashSet<_> = consumer.assignment().into_iter().collect();
         for (partition, offset) in requests.offsets {
@@ -433,10 +475,11 @@ impl Core {
                 self.go_to(consumer, partition, offset)?;
             }
         }
-        let ours = |partitions: BTreeSet<TopicPartition>| -> Vec<TopicPartition> {
+
+        let only_assigned = |partitions: BTreeSet<TopicPartition>| -> Vec<TopicPartition> {
             partitions.into_iter().filter(|partition| assigned.contains(partition)).collect()
         };
-        let (pause, resume) = (ours(requests.pause), ours(requests.resume));
+        let (pause, resume) = (only_assigned(requests.pause), only_assigned(requests.resume));
         consumer.pause(&pause)?;
         consumer.resume(&resume)?;
         self.paused.retain(|partition| !resume.contains(partition));
@@ -447,37 +490,41 @@ impl Core {
     /// Commits the offsets that `pre_commit` returns, for all partitions or only these.
     async fn commit(&mut self, consumer: &mut Consumer, only: Option<&[TopicPartition]>) -> Result<()> {
         self.check_topics(consumer)?;
-        let mine = |partition: &TopicPartition| only.is_none_or(|only| only.contains(partition));
+        let is_included = |partition: &TopicPartition| only.is_none_or(|only| only.contains(partition));
         let taken: SinkOffsets = self
             .taken
             .iter()
-            .filter(|(partition, _)| mine(partition))
-            .map(|(a, b)| (a.clone(), *b))
+            .filter(|(partition, _)| is_included(partition))
+            .map(|(partition, offset)| (partition.clone(), *offset))
             .collect();
+
         self.has_failed_flush = false;
-        if taken.is_empty() || self.task.heart.is_given_up() {
+        if taken.is_empty() || self.task.watchdog.is_abandoned() {
             return Ok(());
         }
-        let safe = match self.task.heart.call("flush", self.sink.pre_commit(taken)).await {
+
+        let safe = match self.task.watchdog.call("flush", self.sink.pre_commit(taken)).await {
             Ok(safe) => safe,
             Err(error) if error.kind() == ErrorKind::Fatal => return Err(error),
             Err(error) => {
                 TaskMetrics::add(&self.task.metrics.commit_failures, 1);
                 tracing::warn!(task = %self.task.setup.id, %error, "the sink failed to flush; rewinding to the last committed offsets");
                 self.has_failed_flush = true;
-                self.task.setup.flow.block(format_args!("its flush fails: {error}"));
+                self.task.setup.health.block(format_args!("its flush fails: {error}"));
                 return self.rewind(consumer);
             }
         };
-        let news =
+
+        let changed =
             safe.into_iter().filter(|(partition, offset)| self.committed.get(partition) != Some(offset));
-        let news: BTreeMap<_, _> = news.collect();
-        if news.is_empty() {
+        let changed: BTreeMap<_, _> = changed.collect();
+        if changed.is_empty() {
             return Ok(());
         }
+
         self.forget_written_skips().await;
         let consumed = consumer.consumed();
-        let offsets: HashMap<_, _> = news
+        let offsets: HashMap<_, _> = changed
             .iter()
             .map(|(partition, offset)| {
                 let mut offset = positions::to_commit(*offset, consumed.get(partition));
@@ -487,11 +534,12 @@ impl Core {
                 (partition.clone(), self.tombstones.mark(partition, offset))
             })
             .collect();
+
         match consumer.commit_offsets(offsets).await {
             Ok(()) => {
                 TaskMetrics::add(&self.task.metrics.commits, 1);
-                self.task.setup.flow.commit();
-                self.committed.extend(news);
+                self.task.setup.health.commit();
+                self.committed.extend(changed);
             }
             Err(error) => {
                 // Continue without this commit. Records may be redelivered, as after a crash.
@@ -512,6 +560,7 @@ impl Core {
         Ok(())
     }
 
+    /// Seeks a partition, and discards the records that were read from it but not yet put.
     fn go_to(&mut self, consumer: &mut Consumer, partition: TopicPartition, offset: i64) -> Result<()> {
         consumer.seek(&partition, Offset(offset))?;
         self.batch.retain(|record| record.origin != partition);
@@ -521,6 +570,7 @@ impl Core {
         Ok(())
     }
 
+    /// Prepares newly assigned partitions, and calls the sink's `open`.
     async fn open(&mut self, consumer: &mut Consumer, partitions: &[TopicPartition]) -> Result<()> {
         if partitions.is_empty() {
             return Ok(());
@@ -531,12 +581,14 @@ impl Core {
             let position = consumer.position(partition).await?;
             self.committed.insert(partition.clone(), position.0);
         }
+
         self.record_topics(consumer, partitions).await?;
-        self.task.heart.call("open", self.sink.open(partitions)).await?;
+        self.task.watchdog.call("open", self.sink.open(partitions)).await?;
         self.rewind_unwritten(consumer, partitions).await?;
-        self.follow(consumer).map(drop)
+        self.apply_requests(consumer).map(drop)
     }
 
+    /// Commits revoked partitions, unless they are `lost` to another member, and calls the sink's `close`.
     async fn close(
         &mut self,
         consumer: &mut Consumer,
@@ -545,6 +597,7 @@ impl Core {
     ) -> Result<()> {
         self.batch.retain(|record| !partitions.contains(&record.origin));
         let committed = if lost { Ok(()) } else { self.commit(consumer, Some(partitions)).await };
+
         for partition in partitions {
             self.read.remove(partition);
             self.written.remove(partition);
@@ -553,16 +606,18 @@ impl Core {
             self.taken.remove(partition);
             self.committed.remove(partition);
         }
+
+        // A sink that commits to the group itself may have moved the offsets, so they are read again.
         if self.context.consumer().is_shared {
             let stored = consumer.committed(&consumer.assignment()).await?.into_iter();
             let stored = stored.filter_map(|(partition, committed)| Some((partition, committed?.offset.0)));
             self.context.consumer().committed = self.committed.clone().into_iter().chain(stored).collect();
         }
-        committed.and(self.task.heart.call("close", self.sink.close(partitions)).await)
+        committed.and(self.task.watchdog.call("close", self.sink.close(partitions)).await)
     }
 }
 
-/// The bytes of a record that count against a quota.
+/// Returns the bytes of a record that count against a quota.
 fn size(record: &ConsumerRecord) -> usize {
     let headers =
         record.headers.iter().map(|header| header.key.len() + header.value.map_or(0, |value| value.len()));
@@ -570,37 +625,39 @@ fn size(record: &ConsumerRecord) -> usize {
 }
 
 /// Copies a consumed record for the dead letter queue.
-fn letter(record: &ConsumerRecord) -> Record {
-    let mut letter = Record::new("");
-    (letter.key, letter.value) = (record.key.clone(), record.value.clone());
-    letter.timestamp = (record.timestamp >= 0).then_some(record.timestamp);
-    letter.headers = record.headers.iter().collect();
-    letter
+fn dead_letter(record: &ConsumerRecord) -> Record {
+    let mut dead_letter = Record::new("");
+    (dead_letter.key, dead_letter.value) = (record.key.clone(), record.value.clone());
+    dead_letter.timestamp = (record.timestamp >= 0).then_some(record.timestamp);
+    dead_letter.headers = record.headers.iter().collect();
+    dead_letter
 }
 
 /// The rebalance listener, which calls the sink's `open` and `close`.
-struct Listener(Arc<Mutex<Core>>);
+struct Listener(Arc<Mutex<SinkState>>);
 
-fn told(result: Result<()>) -> std::result::Result<(), client::Error> {
+fn to_client_result(result: Result<()>) -> std::result::Result<(), client::Error> {
     result.map_err(|error| client::Error::Invalid(error.to_string()))
 }
 
 impl RebalanceListener for Listener {
     fn assigned<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
-        Box::pin(async move { told(self.0.lock().await.open(consumer, partitions).await) })
+        Box::pin(async move { to_client_result(self.0.lock().await.open(consumer, partitions).await) })
     }
 
     fn revoked<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
-        Box::pin(async move { told(self.0.lock().await.close(consumer, partitions, false).await) })
+        Box::pin(
+            async move { to_client_result(self.0.lock().await.close(consumer, partitions, false).await) },
+        )
     }
 
     fn lost<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
-        Box::pin(async move { told(self.0.lock().await.close(consumer, partitions, true).await) })
+        Box::pin(async move { to_client_result(self.0.lock().await.close(consumer, partitions, true).await) })
     }
 }
 
 struct Reporter {
-    errors: Arc<Errors>,
+    errors: Arc<ErrorHandler>,
     metrics: Arc<TaskMetrics>,
 }
 
@@ -608,7 +665,7 @@ struct Reporter {
 impl ErrantRecordReporter for Reporter {
     async fn report(&self, record: &SinkRecord, error: &Error) -> Result<()> {
         let origin = Some((&record.origin, record.offset));
-        let bytes = || record.original.as_deref().map_or_else(|| as_text(&record.record), letter);
+        let bytes = || record.original.as_deref().map_or_else(|| as_text(&record.record), dead_letter);
         self.errors.skip(Stage::TaskPut, error.clone(), origin, bytes, &self.metrics).await
     }
 }

@@ -19,35 +19,39 @@ use crate::{Properties, TopicIdentity};
 const TOPIC_WAIT: Duration = Duration::from_secs(2);
 
 #[expect(clippy::large_enum_variant, reason = "a transactional task has a transactional id")]
-pub(super) enum Outlet {
-    AtOnce(Producer),
-    InTransactions(TransactionalProducer),
+pub(super) enum SourceProducer {
+    Plain(Producer),
+    Transactional(TransactionalProducer),
 }
 
-impl Outlet {
+impl SourceProducer {
     /// Creates the task's producer. With transactions, all earlier instances of the task are fenced when it
     /// returns.
     pub(super) async fn open(task: &Task) -> Result<Self> {
         let setup = &task.setup;
         let client_id = format!("connector-producer-{}", setup.id);
         let options = client_configs::producer(&setup.worker, &setup.connector, &client_id)?;
-        let Some(fence) = &setup.fence else { return Ok(Self::AtOnce(options.build().await?)) };
+        let Some(fence) = &setup.fence else { return Ok(Self::Plain(options.build().await?)) };
+
+        // The configuration is checked only after the producer has its epoch, because newer tasks may have started in
+        // between.
         fence.raise().await?;
-        let producer = options.transactional(fence.transactional_id()).await.map_err(plain)?;
+        let producer = options.transactional(fence.transactional_id()).await.map_err(transaction_error)?;
         if !fence.is_current().await? {
             return Err(Error::retriable("the task's configuration has been superseded"));
         }
-        Ok(Self::InTransactions(producer))
+        Ok(Self::Transactional(producer))
     }
 
     pub(super) fn cluster(&self) -> &Cluster {
         match self {
-            Self::AtOnce(producer) => producer.cluster(),
-            Self::InTransactions(producer) => producer.cluster(),
+            Self::Plain(producer) => producer.cluster(),
+            Self::Transactional(producer) => producer.cluster(),
         }
     }
 
-    /// Whether a transaction can include the offsets. It cannot if the producer is directed to another cluster.
+    /// Returns whether a transaction can include the source offsets. It cannot if the producer is directed to another
+    /// cluster.
     pub(super) async fn reaches_offsets(&self, task: &Task) -> Result<bool> {
         if !self.is_transactional() {
             return Ok(false);
@@ -57,6 +61,8 @@ impl Outlet {
         if own.bootstrap_servers == target.options().bootstrap_servers {
             return Ok(true);
         }
+
+        // Different addresses may still lead to the same cluster, which the identity of the offsets topic shows.
         let topic = worker.originals().get("offset.storage.topic").map_or("", |name| name.trim());
         let identity = TopicIdentity::fetch(own.admin().await?.cluster(), topic).await?;
         match target.topic(topic, false, Instant::now() + TOPIC_WAIT).await {
@@ -64,6 +70,7 @@ impl Outlet {
             Ok(_) | Err(client::Error::TimedOut(_)) => {}
             Err(error) => return Err(error.into()),
         }
+
         let cause = "the producer's bootstrap.servers is not the cluster that stores the offsets";
         if task.config.string("exactly.once.support").eq_ignore_ascii_case("required") {
             return Err(Error::config(format!("exactly.once.support=required cannot be met: {cause}")));
@@ -74,12 +81,13 @@ impl Outlet {
 
     /// Whether records are sent in transactions.
     pub(super) fn is_transactional(&self) -> bool {
-        matches!(self, Self::InTransactions(_))
+        matches!(self, Self::Transactional(_))
     }
 
+    /// Begins a transaction unless one is open.
     async fn begin(producer: &mut TransactionalProducer) -> Result<()> {
         if producer.current().is_none() {
-            producer.begin().await.map_err(plain)?;
+            producer.begin().await.map_err(transaction_error)?;
         }
         Ok(())
     }
@@ -87,11 +95,11 @@ impl Outlet {
     /// Sends a record, and returns the future of its delivery.
     pub(super) async fn send(&mut self, record: Record) -> Result<Delivery> {
         match self {
-            Self::AtOnce(producer) => Ok(producer.send(record).await?),
-            Self::InTransactions(producer) => {
+            Self::Plain(producer) => Ok(producer.send(record).await?),
+            Self::Transactional(producer) => {
                 Self::begin(producer).await?;
                 let mut transaction = producer.current().expect("a transaction is open");
-                transaction.send(record).await.map_err(plain)
+                transaction.send(record).await.map_err(transaction_error)
             }
         }
     }
@@ -104,14 +112,14 @@ impl Outlet {
         delivered: impl FnOnce(client::error::Result<RecordMetadata>) + Send + 'static,
     ) -> Result<()> {
         match self {
-            Self::AtOnce(producer) => Ok(producer.send_then(record, delivered).await?),
-            Self::InTransactions(producer) => {
+            Self::Plain(producer) => Ok(producer.send_then(record, delivered).await?),
+            Self::Transactional(producer) => {
                 Self::begin(producer).await?;
                 let mut transaction = producer.current().expect("a transaction is open");
                 if is_skippable {
-                    transaction.send_skippable(record, delivered).await.map_err(plain)
+                    transaction.send_skippable(record, delivered).await.map_err(transaction_error)
                 } else {
-                    transaction.send_then(record, delivered).await.map_err(plain)
+                    transaction.send_then(record, delivered).await.map_err(transaction_error)
                 }
             }
         }
@@ -120,8 +128,8 @@ impl Outlet {
     /// Waits for the records in flight.
     pub(super) async fn flush(&mut self) {
         match self {
-            Self::AtOnce(producer) => producer.flush().await,
-            Self::InTransactions(producer) => {
+            Self::Plain(producer) => producer.flush().await,
+            Self::Transactional(producer) => {
                 if let Some(mut transaction) = producer.current() {
                     transaction.flush().await;
                 }
@@ -131,22 +139,22 @@ impl Outlet {
 
     /// Commits or aborts the open transaction.
     pub(super) async fn end(&mut self, commit: bool) -> Result<()> {
-        let Self::InTransactions(producer) = self else { return Ok(()) };
+        let Self::Transactional(producer) = self else { return Ok(()) };
         let Some(mut transaction) = producer.current() else { return Ok(()) };
         let ended = if commit { transaction.commit().await } else { transaction.abort().await };
-        ended.map_err(plain)
+        ended.map_err(transaction_error)
     }
 }
 
 /// Converts any transaction error alike, because the task restarts with a new producer epoch in every case.
-fn plain(error: TransactionError) -> Error {
+fn transaction_error(error: TransactionError) -> Error {
     let (TransactionError::Retriable(error)
     | TransactionError::Abortable(error)
     | TransactionError::Fatal(error)) = error;
     produce_error(error).within("a transaction failed")
 }
 
-/// A record that is refused would be refused again after a restart.
+/// Converts a producer's error. A refused record is a data error, because it would be refused again after a restart.
 pub(super) fn produce_error(error: client::Error) -> Error {
     if is_record_error(&error) { Error::data(error.to_string()) } else { error.into() }
 }

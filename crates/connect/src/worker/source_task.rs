@@ -19,10 +19,10 @@ use tokio::time::Instant;
 use super::error_tolerance_and_dlq::{Stage, is_record_error};
 use super::metrics::TaskMetrics;
 use super::schema_headers::SchemaHeaders;
-use super::source_producer::{Outlet, produce_error};
+use super::source_producer::{SourceProducer, produce_error};
 use super::submitted_records::{Pending, Submitted};
 use super::table_topics::{TableTopics, deleted_topic};
-use super::task::{Task, Wanted};
+use super::task::{TargetState, Task};
 use super::topic_creation::TopicCreation;
 use crate::connector::{SourceTask, SourceTaskContext};
 use crate::error::{Error, Result};
@@ -40,19 +40,20 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 struct Source {
     task: Task,
     source: Box<dyn SourceTask>,
-    outlet: Outlet,
+    producer: SourceProducer,
     /// Whether offsets are part of the transaction, or are stored after it.
     has_atomic_offsets: bool,
     topics: Option<TopicCreation>,
     schema_headers: Option<SchemaHeaders>,
     tables: TableTopics,
-    /// Set between the two steps of a repair.
+    /// The end offsets of the topic under repair. It is set between the two steps of a repair, the mark and the sweep.
     mark: Option<repair::Mark>,
-    used: std::collections::HashSet<Arc<str>>,
+    /// The topics whose permission has been checked, and that have been reported as active.
+    used_topics: std::collections::HashSet<Arc<str>>,
     /// The bytes that were sent since the owner's quota was last charged.
     uncharged: usize,
     submitted: Submitted,
-    lost: Arc<Lost>,
+    send_failures: Arc<SendFailures>,
     commit_at: Instant,
     /// Whether the status shows the error of the last poll.
     is_retrying: bool,
@@ -60,25 +61,26 @@ struct Source {
     is_between_offsets: bool,
     /// When the open transaction must commit, even between offsets, to stay within its timeout.
     transaction_deadline: Option<Instant>,
-    producer: client::ProducerOptions,
+    producer_options: client::ProducerOptions,
     context: SourceTaskContext,
-    /// The records that were handed to the producer, and that it has not rejected.
+    /// The number of records that were handed to the producer, and that it has not rejected.
     sent: u64,
-    /// The records that were written or filtered, as of the last turn.
+    /// The number of records that were written or filtered, as of the last poll.
     accepted: u64,
 }
 
 /// Send failures, reported by the producer's callbacks.
 #[derive(Debug, Default)]
-struct Lost {
+struct SendFailures {
     any: AtomicBool,
     error: Mutex<Option<client::Error>>,
-    /// Tolerated rejections. Each stays pending until its dead letter is written.
+    /// The records that the brokers rejected and that `errors.tolerance` skips. Each stays pending until its dead
+    /// letter is written.
     rejected: Mutex<Vec<(Record, client::Error, Pending)>>,
 }
 
-impl Lost {
-    fn tell(&self, error: client::Error) {
+impl SendFailures {
+    fn record_failure(&self, error: client::Error) {
         *self.error.lock() = Some(error);
         self.any.store(true, Ordering::Release);
     }
@@ -95,62 +97,67 @@ impl Lost {
 /// Runs the task until it stops or fails.
 pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: SourceTaskContext) -> Result<()> {
     // Fence first, so that no earlier instance of the task can change the offsets after they are read.
-    let outlet = Outlet::open(&task).await?;
+    let producer = SourceProducer::open(&task).await?;
     let stored = task.setup.offsets.read(&task.setup.id.connector).await?;
     let creation = task.setup.worker.values().boolean("topic.creation.enable");
     let topics = if creation { TopicCreation::parse(&task.setup.connector)? } else { None };
-    outlet.cluster().refresh().await?;
-    let context = context.in_cluster(outlet.cluster().metadata().cluster_id.clone().unwrap_or_default());
-    let context = context.in_transactions(outlet.is_transactional());
+
+    producer.cluster().refresh().await?;
+    let context = context.in_cluster(producer.cluster().metadata().cluster_id.clone().unwrap_or_default());
+    let context = context.in_transactions(producer.is_transactional());
+
     let mut source = Source {
         source,
-        has_atomic_offsets: outlet.reaches_offsets(&task).await?,
-        schema_headers: SchemaHeaders::of(&task, outlet.cluster()),
-        outlet,
+        has_atomic_offsets: producer.reaches_offsets(&task).await?,
+        schema_headers: SchemaHeaders::of(&task, producer.cluster()),
+        producer,
         topics,
         tables: TableTopics::default(),
         mark: None,
-        used: std::collections::HashSet::new(),
+        used_topics: std::collections::HashSet::new(),
         uncharged: 0,
         submitted: Submitted::default(),
-        lost: Arc::default(),
+        send_failures: Arc::default(),
         commit_at: Instant::now(),
         is_retrying: false,
         is_between_offsets: false,
         transaction_deadline: None,
         sent: 0,
         accepted: 0,
-        producer: super::client_configs::producer(&task.setup.worker, &task.setup.connector, "")?.options,
+        producer_options: super::client_configs::producer(&task.setup.worker, &task.setup.connector, "")?
+            .options,
         context: context.with_offsets(stored).tolerating(task.errors.tolerates()),
         task,
     };
     source.commit_at += source.commit_interval();
+
     let result = source.work(source.context.clone()).await;
-    let heart = source.task.heart.clone();
-    if !heart.is_given_up() {
-        // Wait for in-flight records, so that a graceful stop causes no duplicates.
-        let graceful = source.task.setup.worker.values().millis("task.shutdown.graceful.timeout.ms");
-        let ending = async {
-            if source.outlet.is_transactional() && (result.is_err() || source.is_between_offsets) {
-                source.outlet.end(false).await
-            } else {
-                source.outlet.flush().await;
-                source.skip_rejected().await?;
-                source.commit().await
-            }
-        };
-        let ended = tokio::time::timeout(graceful, ending).await;
-        heart.call("stop", source.source.stop()).await;
-        return result.and(ended.unwrap_or(Ok(())));
+    let watchdog = source.task.watchdog.clone();
+    if watchdog.is_abandoned() {
+        return result;
     }
-    result
+
+    // Wait for in-flight records, so that a graceful stop causes no duplicates.
+    let graceful = source.task.setup.worker.values().millis("task.shutdown.graceful.timeout.ms");
+    let ending = async {
+        if source.producer.is_transactional() && (result.is_err() || source.is_between_offsets) {
+            source.producer.end(false).await
+        } else {
+            source.producer.flush().await;
+            source.skip_rejected().await?;
+            source.commit().await
+        }
+    };
+    let ended = tokio::time::timeout(graceful, ending).await;
+    watchdog.call("stop", source.source.stop()).await;
+    result.and(ended.unwrap_or(Ok(())))
 }
 
 impl Source {
     fn commit_interval(&self) -> Duration {
-        let own = self.task.config.millis("transaction.boundary.interval.ms");
-        if self.outlet.is_transactional() && !own.is_zero() {
-            return own;
+        let transaction_interval = self.task.config.millis("transaction.boundary.interval.ms");
+        if self.producer.is_transactional() && !transaction_interval.is_zero() {
+            return transaction_interval;
         }
         self.task.setup.worker.values().millis("offset.flush.interval.ms")
     }
@@ -159,7 +166,7 @@ impl Source {
     /// offset.
     fn is_commit_due(&self) -> bool {
         let is_late = Instant::now() >= self.commit_at;
-        if !self.outlet.is_transactional() {
+        if !self.producer.is_transactional() {
             return is_late;
         }
         let each_poll = self.task.config.string("transaction.boundary").eq_ignore_ascii_case("poll");
@@ -167,35 +174,37 @@ impl Source {
             || self.transaction_deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
+    /// Starts the source, and polls it until the task is asked to stop.
     async fn work(&mut self, context: SourceTaskContext) -> Result<()> {
         let (task, source) = (&self.task, &mut self.source);
         task.retry("start", async || {
-            task.heart.call("start", source.start(context.clone(), &task.config)).await
+            task.watchdog.call("start", source.start(context.clone(), &task.config)).await
         })
         .await?;
-        let cluster = self.outlet.cluster().clone();
+
+        let cluster = self.producer.cluster().clone();
         let vanished = self.tables.vanished.clone();
         let mut shown = None;
         loop {
             let wanted = self.task.wanted();
-            let state = if wanted == Wanted::Pause { State::Paused } else { State::Running };
-            if wanted != Wanted::End && shown != Some(state) {
+            let state = if wanted == TargetState::Pause { State::Paused } else { State::Running };
+            if wanted != TargetState::Stop && shown != Some(state) {
                 self.task.state(state);
                 shown = Some(state);
             }
             match wanted {
-                Wanted::End => return Ok(()),
-                Wanted::Pause => {
-                    self.outlet.flush().await;
+                TargetState::Stop => return Ok(()),
+                TargetState::Pause => {
+                    self.producer.flush().await;
                     if !self.is_between_offsets {
                         self.commit().await?;
                     }
-                    let _ = self.task.wanted.wait_for(|wanted| *wanted != Wanted::Pause).await;
+                    let _ = self.task.wanted.wait_for(|wanted| *wanted != TargetState::Pause).await;
                 }
-                Wanted::Run => match self.task.setup.permit.throttle_time(QuotaType::Produce) {
+                TargetState::Run => match self.task.setup.permit.throttle_time(QuotaType::Produce) {
                     None => tokio::select! {
                         biased;
-                        outcome = self.turn() => outcome?,
+                        outcome = self.poll_and_send() => outcome?,
                         error = deleted_topic(&context, &vanished, &cluster) => return Err(error),
                     },
                     Some(time) => {
@@ -209,23 +218,25 @@ impl Source {
     }
 
     /// Calls `poll` once, and sends its records.
-    async fn turn(&mut self) -> Result<()> {
-        if !self.outlet.is_transactional() {
+    async fn poll_and_send(&mut self) -> Result<()> {
+        if !self.producer.is_transactional() {
             self.context.add_delivered_polls(self.submitted.take_delivered());
         }
+
         let (task, source) = (&self.task, &mut self.source);
         let mut wanted = task.wanted.clone();
         // A retry resumes at the last offset, which would repeat the records of the open transaction. A restart aborts it.
-        let can_retry = !(self.outlet.is_transactional() && self.is_between_offsets);
+        let can_retry = !(self.producer.is_transactional() && self.is_between_offsets);
         let context = &self.context;
-        let mut once = async || {
-            task.heart.call("poll", source.poll()).await.inspect_err(|_| drop(context.take_reports()))
+        let mut poll_once = async || {
+            task.watchdog.call("poll", source.poll()).await.inspect_err(|_| drop(context.take_reports()))
         };
-        let poll = async { if can_retry { task.retry("poll", once).await } else { once().await } };
+        let poll = async { if can_retry { task.retry("poll", poll_once).await } else { poll_once().await } };
         let records = tokio::select! {
             records = poll => records,
-            _ = wanted.wait_for(|wanted| *wanted == Wanted::End) => return Ok(()),
+            _ = wanted.wait_for(|wanted| *wanted == TargetState::Stop) => return Ok(()),
         };
+
         let records = match records {
             Err(error) if error.is_retriable() && self.source.always_retries() => {
                 return self.back_off(&error).await;
@@ -235,12 +246,15 @@ impl Source {
         if std::mem::take(&mut self.is_retrying) {
             self.task.state(State::Running);
         }
+
         let reports = self.context.take_reports();
+        // Tables are declared first, because their topics and descriptions must exist before their records are sent.
         if reports.is_loading != self.tables.is_loading() {
-            Box::pin(self.tables.set_loading(reports.is_loading, &self.task, self.outlet.cluster())).await?;
+            Box::pin(self.tables.set_loading(reports.is_loading, &self.task, self.producer.cluster()))
+                .await?;
         }
         if !reports.tables.is_empty() {
-            let cluster = self.outlet.cluster();
+            let cluster = self.producer.cluster();
             Box::pin(self.tables.declare(
                 reports.tables,
                 &self.task,
@@ -250,29 +264,32 @@ impl Source {
             ))
             .await?;
         }
-        self.tables.check_states(&self.context, self.outlet.cluster()).await;
+        self.tables.check_states(&self.context, self.producer.cluster()).await;
+
         for (record, error) in reports.rejected {
             self.task
                 .errors
-                .skip(Stage::TaskPoll, error, None, || letter(Some(&record)), &self.task.metrics)
+                .skip(Stage::TaskPoll, error, None, || dead_letter(Some(&record)), &self.task.metrics)
                 .await?;
         }
+
         if !records.is_empty() {
             self.transaction_deadline
-                .get_or_insert_with(|| Instant::now() + self.producer.transaction_timeout / 2);
-            self.task.check_memory(records.iter().map(|one| one.record.memory_bytes()).sum())?;
+                .get_or_insert_with(|| Instant::now() + self.producer_options.transaction_timeout / 2);
+            self.task.check_memory(records.iter().map(|record| record.record.memory_bytes()).sum())?;
             TaskMetrics::add(&self.task.metrics.records_read, records.len());
             let pending = self.submitted.add(&records);
             self.is_between_offsets = records.last().is_some_and(|record| record.source_offset.is_none());
-            let told = self.source.wants_commit_record();
+            let wants_commit_record = self.source.wants_commit_record();
             for record in records {
-                if told {
-                    self.send_and_tell(record, &pending).await?
+                if wants_commit_record {
+                    self.send_and_wait(record, &pending).await?
                 } else {
                     self.send(record, &pending).await?
                 }
             }
         }
+
         if let Some(step) = reports.repair {
             Box::pin(self.repair(step)).await?;
         }
@@ -280,38 +297,41 @@ impl Source {
             self.submitted.advance(reports.offsets);
             (self.is_between_offsets, self.commit_at) = (false, Instant::now());
         }
+
         self.task.setup.permit.charge(QuotaType::Produce, || std::mem::take(&mut self.uncharged));
         self.settle().await?;
         self.report_progress(reports.silence);
         Ok(())
     }
 
-    /// A poll is progress if the source has reached its system, and Kafka takes its records.
+    /// Reports to the task's health. A poll is progress if the source has reached its system, and Kafka takes its
+    /// records.
     fn report_progress(&mut self, silence: Option<(Duration, String)>) {
-        let flow = &self.task.setup.flow;
+        let health = &self.task.setup.health;
         let written = self.task.metrics.records_written.load(Ordering::Relaxed);
         let accepted = written + self.task.metrics.records_filtered.load(Ordering::Relaxed);
         if std::mem::replace(&mut self.accepted, accepted) != accepted {
-            flow.accept();
+            health.accept();
         } else if written < self.sent {
-            flow.block("the brokers do not acknowledge its records");
+            health.block("the brokers do not acknowledge its records");
             return;
         }
+
         match silence {
             Some((duration, cause)) => {
-                flow.advance(now_ms().saturating_sub_unsigned(duration.as_millis() as u64));
-                flow.block(cause);
+                health.advance(now_ms().saturating_sub_unsigned(duration.as_millis() as u64));
+                health.block(cause);
             }
-            None => flow.advance(now_ms()),
+            None => health.advance(now_ms()),
         }
     }
 
     async fn back_off(&mut self, error: &Error) -> Result<()> {
         if !std::mem::replace(&mut self.is_retrying, true) {
             tracing::warn!(task = %self.task.setup.id, %error, "poll will be retried");
-            self.task.say(State::Running, Some(format!("the task is retrying: {error}")));
+            self.task.report_state(State::Running, Some(format!("the task is retrying: {error}")));
         }
-        self.task.setup.flow.block(error);
+        self.task.setup.health.block(error);
         TaskMetrics::add(&self.task.metrics.retries, 1);
         tokio::time::sleep(RETRY_DELAY).await;
         self.settle().await
@@ -319,7 +339,7 @@ impl Source {
 
     /// Handles failed sends, and commits if that is due.
     async fn settle(&mut self) -> Result<()> {
-        self.lost.check()?;
+        self.send_failures.check()?;
         self.skip_rejected().await?;
         if self.is_commit_due() {
             self.commit().await?;
@@ -328,7 +348,7 @@ impl Source {
     }
 
     async fn skip_rejected(&mut self) -> Result<()> {
-        let rejected = std::mem::take(&mut *self.lost.rejected.lock());
+        let rejected = std::mem::take(&mut *self.send_failures.rejected.lock());
         for (record, error, pending) in rejected {
             self.sent = self.sent.saturating_sub(1);
             self.skip(record, produce_error(error)).await?;
@@ -351,9 +371,10 @@ impl Source {
             pending.done();
             return Ok(());
         };
+
         let skippable = self.task.errors.tolerates().then(|| record.clone());
-        let is_transactional = self.outlet.is_transactional();
-        // Any other failed send dooms a transaction.
+        let is_transactional = self.producer.is_transactional();
+        // In a transaction only an invalid record can be skipped, because any other failed send dooms the transaction.
         let can_skip = move |error: &client::Error| {
             if is_transactional {
                 error.code() == Some(base::error_code::ErrorCode::INVALID_RECORD)
@@ -361,10 +382,11 @@ impl Source {
                 is_record_error(error)
             }
         };
+
         let (copy, in_flight) = (skippable.clone(), pending.clone());
-        let (lost, metrics) = (self.lost.clone(), self.task.metrics.clone());
+        let (send_failures, metrics) = (self.send_failures.clone(), self.task.metrics.clone());
         let sent =
-            self.outlet.send_then(record, skippable.is_some(), move |delivered| match (delivered, copy) {
+            self.producer.send_then(record, skippable.is_some(), move |delivered| match (delivered, copy) {
                 (Ok(metadata), _) => {
                     if let Some(((listener, offset), partition)) = listener {
                         listener.delivered(&partition, &offset, &metadata);
@@ -373,10 +395,11 @@ impl Source {
                     in_flight.done();
                 }
                 (Err(error), Some(record)) if can_skip(&error) => {
-                    lost.rejected.lock().push((record, error, in_flight));
+                    send_failures.rejected.lock().push((record, error, in_flight));
                 }
-                (Err(error), _) => lost.tell(error),
+                (Err(error), _) => send_failures.record_failure(error),
             });
+
         let Err(error) = sent.await else {
             self.sent += 1;
             return Ok(());
@@ -390,9 +413,9 @@ impl Source {
     }
 
     /// Sends a record and waits for its acknowledgement, for sources that want `commit_record`.
-    async fn send_and_tell(&mut self, record: SourceRecord, pending: &Pending) -> Result<()> {
+    async fn send_and_wait(&mut self, record: SourceRecord, pending: &Pending) -> Result<()> {
         let metadata = match self.prepare(record.record.clone()).await? {
-            Some(prepared) => Some(self.outlet.send(prepared).await?.await?),
+            Some(prepared) => Some(self.producer.send(prepared).await?.await?),
             None => None,
         };
         TaskMetrics::add(&self.task.metrics.records_written, usize::from(metadata.is_some()));
@@ -412,54 +435,58 @@ impl Source {
                 return Ok(None);
             }
             Err(error) => {
-                let letter = || letter(original.as_ref());
-                task.errors.skip(Stage::Transformation, error, None, letter, &task.metrics).await?;
+                let dead_letter = || dead_letter(original.as_ref());
+                task.errors.skip(Stage::Transformation, error, None, dead_letter, &task.metrics).await?;
                 return Ok(None);
             }
         };
-        // A converter may register a schema for the topic.
-        let is_new_topic = !self.used.contains(&changed.topic);
+
+        // A new topic is checked before the conversion, because a converter may register a schema for it.
+        let is_new_topic = !self.used_topics.contains(&changed.topic);
         if is_new_topic {
-            // A mirror also copies the state of another cluster's services, as in a migration.
+            // A mirror may write internal topics, because it also copies the state of another cluster's services, as
+            // in a migration.
             if !task.setup.plugin.class.ends_with("MirrorSourceConnector") {
                 task.setup.worker.check_not_internal(&changed.topic)?;
             }
             task.setup.permit.require_topic(Operation::Write, &changed.topic)?;
-            let admin = Admin::of(self.outlet.cluster().clone());
+            let admin = Admin::of(self.producer.cluster().clone());
             Box::pin(task.setup.permit.check_creation(&admin, &changed.topic)).await?;
         }
+
         let mut converted = match convert(task, &changed) {
             Ok(converted) => converted,
             Err((stage, error)) => {
-                let letter = || letter(Some(&changed));
-                task.errors.skip(stage, error, None, letter, &task.metrics).await?;
+                let dead_letter = || dead_letter(Some(&changed));
+                task.errors.skip(stage, error, None, dead_letter, &task.metrics).await?;
                 return Ok(None);
             }
         };
         if let Some(headers) = &mut self.schema_headers {
             headers.add(&changed, &mut converted).await?;
         }
-        match client::producer::checked_size(&converted, self.producer.max_request_size) {
+
+        match client::producer::checked_size(&converted, self.producer_options.max_request_size) {
             Ok(size) => self.uncharged = self.uncharged.saturating_add(size),
             Err(error) => {
                 let cause = format!(
                     "{error} Raise producer.override.max.request.size, and max.message.bytes of the topic {}",
                     converted.topic
                 );
-                return self
-                    .skip(converted, Error::new(produce_error(error).kind(), cause))
-                    .await
-                    .map(|()| None);
+                self.skip(converted, Error::new(produce_error(error).kind(), cause)).await?;
+                return Ok(None);
             }
         }
+
         if let Some(topics) = &mut self.topics {
-            topics.before(&Admin::of(self.outlet.cluster().clone()), &converted.topic).await?;
+            topics.before(&Admin::of(self.producer.cluster().clone()), &converted.topic).await?;
         }
         if is_new_topic {
-            self.used.insert(converted.topic.clone());
+            self.used_topics.insert(converted.topic.clone());
             task.setup.listener.topic(&task.setup.id, &converted.topic);
             Box::pin(self.await_topic(&converted.topic)).await?;
         }
+
         if let Some(index) = converted.partition.and_then(|index| usize::try_from(index.0).ok())
             && self.partition_count(&converted.topic).is_some_and(|count| index >= count)
         {
@@ -469,24 +496,25 @@ impl Source {
     }
 
     fn partition_count(&self, topic: &str) -> Option<usize> {
-        let metadata = self.outlet.cluster().metadata();
+        let metadata = self.producer.cluster().metadata();
         metadata.topics.get(topic).filter(|topic| topic.error.is_none()).map(|topic| topic.partitions.len())
     }
 
-    /// Waits for a topic as the producer would, but shows that in the status. The producer reports an invalid or denied one.
+    /// Waits for a topic as the producer would, but shows the wait in the status. An invalid or denied topic is left
+    /// for the producer to report.
     async fn await_topic(&mut self, topic: &str) -> Result<()> {
-        let (deadline, mut is_shown) = (Instant::now() + self.producer.max_block, false);
+        let (deadline, mut is_shown) = (Instant::now() + self.producer_options.max_block, false);
         loop {
             let until = deadline.min(Instant::now() + METADATA_DELAY_MAX);
-            match self.outlet.cluster().topic(topic, true, until).await.map_err(Error::from) {
+            match self.producer.cluster().topic(topic, true, until).await.map_err(Error::from) {
                 Err(error) if error.is_retriable() => {
-                    if until == deadline || self.task.wanted() == Wanted::End {
+                    if until == deadline || self.task.wanted() == TargetState::Stop {
                         return Err(error);
                     }
                     if !std::mem::replace(&mut is_shown, true) {
                         let trace = format!("the task is waiting for the topic {topic}: {error}");
-                        self.task.setup.flow.block(&trace);
-                        self.task.say(State::Running, Some(trace));
+                        self.task.setup.health.block(&trace);
+                        self.task.report_state(State::Running, Some(trace));
                     }
                 }
                 _ => break,
@@ -503,7 +531,7 @@ impl Source {
     async fn await_partition(&mut self, topic: &str, index: usize) -> Result<()> {
         let deadline = Instant::now() + METADATA_DELAY_MAX;
         loop {
-            self.outlet.cluster().refresh().await?;
+            self.producer.cluster().refresh().await?;
             let Some(count) = self.partition_count(topic).filter(|count| index >= *count) else {
                 return Ok(());
             };
@@ -520,30 +548,32 @@ impl Source {
     /// retries. In a transaction it fails the task, which restarts from the committed offsets.
     async fn commit(&mut self) -> Result<()> {
         self.commit_at = Instant::now() + self.commit_interval();
-        let is_transactional = self.outlet.is_transactional();
+        let is_transactional = self.producer.is_transactional();
         if is_transactional && self.task.errors.tolerates() {
             // A skipped record's dead letter is written before its offset.
-            self.outlet.flush().await;
+            self.producer.flush().await;
             self.skip_rejected().await?;
         }
+
         let offsets = if is_transactional { self.submitted.take_all() } else { self.submitted.take_done() };
         self.transaction_deadline = None;
-        if self.task.heart.is_given_up() {
+        if self.task.watchdog.is_abandoned() {
             return Ok(());
         }
         if offsets.is_empty() {
-            return self.outlet.end(true).await;
+            return self.producer.end(true).await;
         }
+
         let (id, store) = (&self.task.setup.id, &self.task.setup.offsets);
         let changes =
             offsets.iter().map(|(partition, offset)| (partition.clone(), Some(offset.clone()))).collect();
         if self.has_atomic_offsets {
             for record in store.records(&id.connector, changes) {
-                self.outlet.send(record).await?;
+                self.producer.send(record).await?;
             }
-            self.outlet.end(true).await?;
+            self.producer.end(true).await?;
         } else if is_transactional {
-            self.outlet.end(true).await?;
+            self.producer.end(true).await?;
             store.store(&id.connector, changes).await?;
         } else if let Err(error) = store.store(&id.connector, changes).await {
             tracing::error!(task = %id, %error, "the source offset commit failed");
@@ -551,10 +581,11 @@ impl Source {
             TaskMetrics::add(&self.task.metrics.commit_failures, 1);
             return Ok(());
         }
+
         TaskMetrics::add(&self.task.metrics.commits, 1);
-        self.task.setup.flow.commit();
+        self.task.setup.health.commit();
         self.context.add_delivered_polls(self.submitted.take_delivered());
-        if let Err(error) = self.task.heart.call("commit", self.source.commit(&offsets)).await {
+        if let Err(error) = self.task.watchdog.call("commit", self.source.commit(&offsets)).await {
             tracing::error!(task = %id, %error, "the source's commit callback failed");
         }
         Ok(())
@@ -577,6 +608,7 @@ fn convert(task: &Task, record: &ConnectRecord) -> std::result::Result<Record, (
         .value
         .write_with_headers(topic, &record.value, &mut headers)
         .map_err(|error| (Stage::ValueConverter, error))?;
+
     let mut converted = Record::new(topic.clone());
     converted.partition = record.partition.map(base::ids::PartitionIndex);
     converted.timestamp = record.timestamp;
@@ -586,6 +618,6 @@ fn convert(task: &Task, record: &ConnectRecord) -> std::result::Result<Record, (
 }
 
 /// Renders a record that could not be serialized as a dead letter.
-fn letter(record: Option<&ConnectRecord>) -> Record {
+fn dead_letter(record: Option<&ConnectRecord>) -> Record {
     record.map_or_else(|| Record::new(""), super::error_tolerance_and_dlq::as_text)
 }

@@ -47,16 +47,21 @@ impl Submitted {
                 offsets.push((record.source_partition.clone(), offset.clone()));
             }
         }
+
         let left = Pending(Arc::new(AtomicUsize::new(records.len())));
         self.polls.push_back(Poll { left: left.clone(), offsets });
         self.uncounted.push_back(left.clone());
         left
     }
 
-    /// Returns how many more polls are done, with all before them.
+    /// Returns how many polls have been completely delivered since the last call. A poll counts only once all earlier
+    /// polls are delivered too.
     pub(super) fn take_delivered(&mut self) -> u64 {
-        std::iter::from_fn(|| self.uncounted.pop_front_if(|left| left.0.load(Ordering::Acquire) == 0)).count()
-            as u64
+        let mut delivered = 0;
+        while self.uncounted.pop_front_if(|left| left.0.load(Ordering::Acquire) == 0).is_some() {
+            delivered += 1;
+        }
+        delivered
     }
 
     /// Adds offsets without records, after everything so far.
@@ -64,7 +69,7 @@ impl Submitted {
         self.polls.push_back(Poll { left: Pending(Arc::default()), offsets });
     }
 
-    /// Returns offsets that could not be stored, for the next commit.
+    /// Takes back offsets that could not be stored, so that the next commit includes them.
     pub(super) fn put_back(&mut self, offsets: Vec<(Arc<OffsetMap>, OffsetMap)>) {
         self.polls.push_front(Poll { left: Pending(Arc::default()), offsets });
     }
@@ -74,14 +79,14 @@ impl Submitted {
         self.take(|poll| poll.left.0.load(Ordering::Acquire) == 0)
     }
 
-    /// Takes all offsets: they are committed together with the records.
+    /// Takes all offsets, for a transaction that commits them together with their records.
     pub(super) fn take_all(&mut self) -> Vec<(Arc<OffsetMap>, OffsetMap)> {
         self.take(|_| true)
     }
 
-    fn take(&mut self, may: impl Fn(&mut Poll) -> bool) -> Vec<(Arc<OffsetMap>, OffsetMap)> {
+    fn take(&mut self, is_committable: impl Fn(&mut Poll) -> bool) -> Vec<(Arc<OffsetMap>, OffsetMap)> {
         let mut done: Vec<(Arc<OffsetMap>, OffsetMap)> = Vec::new();
-        while let Some(poll) = self.polls.pop_front_if(&may) {
+        while let Some(poll) = self.polls.pop_front_if(&is_committable) {
             for (partition, offset) in poll.offsets {
                 match done.iter_mut().find(|(known, _)| *known == partition) {
                     Some((_, known)) => *known = offset,

@@ -55,14 +55,15 @@ pub(super) struct TableTopics {
     pub(super) vanished: VanishedTopics,
     states_checked_at: Option<Instant>,
     declared: HashMap<Arc<str>, CapturedTable>,
-    /// What the descriptions say.
+    /// Whether the stored descriptions say that a snapshot is in progress.
     is_loading: bool,
-    /// Opened for the first description.
+    /// The writer of the schema topic, which is opened when the first description is stored.
     writer: Option<SchemaWriter>,
 }
 
 impl TableTopics {
-    /// Looks up the topics whose states the source has asked for. One that was deleted is prepared again when it is next declared.
+    /// Looks up the topics whose states the source has asked for. A topic that was deleted is prepared again when its
+    /// table is next declared.
     pub(super) async fn check_states(&mut self, context: &SourceTaskContext, cluster: &Cluster) {
         if self.states_checked_at.is_some_and(|at| at.elapsed() < STATE_CHECK_INTERVAL) {
             return;
@@ -71,6 +72,7 @@ impl TableTopics {
         if topics.is_empty() {
             return;
         }
+
         let described = Box::pin(Admin::of(cluster.clone()).describe_topics(&topics)).await;
         self.states_checked_at = Some(Instant::now());
         for (topic, described) in topics.into_iter().zip(described.unwrap_or_default()) {
@@ -105,6 +107,7 @@ impl TableTopics {
         Ok(())
     }
 
+    /// Prepares the topics of new and changed tables, and stores their descriptions.
     pub(super) async fn declare(
         &mut self,
         tables: Vec<CapturedTable>,
@@ -119,7 +122,8 @@ impl TableTopics {
             task.config.warnings().warn("transforms", problem);
             return Ok(());
         }
-        // The metadata may still have a deleted topic's id.
+
+        // The metadata is refreshed, because it may still have a deleted topic's id.
         cluster.refresh().await?;
         let admin = Admin::of(cluster.clone());
         let mut new_topics = Vec::new();
@@ -128,6 +132,7 @@ impl TableTopics {
             if earlier == Some(&table) {
                 continue;
             }
+
             let was_compacted = earlier.is_some_and(|earlier| earlier.key.is_some());
             let mut is_created = false;
             let is_first = earlier.is_none();
@@ -138,6 +143,7 @@ impl TableTopics {
                 }
                 new_topics.push(table.topic.clone());
             }
+
             if table.key.is_some() && !was_compacted {
                 compact(&table.topic, is_created, task, &admin).await?;
             }
@@ -147,21 +153,25 @@ impl TableTopics {
                 context.topic_states().insert(table.topic.clone(), TopicState::Present(found.id.to_string()));
             }
             self.declared.insert(table.topic.clone(), table);
-            task.setup.flow.advance(now_ms());
+            task.setup.health.advance(now_ms());
         }
-        // Only now, because `ottla connector capture` takes the first active topic as the sign that SQL has all tables.
+
+        // The topics are reported as active only now, because `ottla connector capture` takes the first active topic
+        // as the sign that SQL has all tables.
         for topic in new_topics {
             task.setup.listener.topic(&task.setup.id, &topic);
         }
         Ok(())
     }
 
+    /// Stores the description from which SQL lists a table. A table without a key has none.
     async fn describe(&mut self, table: &CapturedTable, task: &Task, cluster: &Cluster) -> Result<()> {
         let Some(key) = &table.key else { return Ok(()) };
         if let Some((subject, problem)) = obstacle_to_sql(table, task) {
             task.config.warnings().warn(subject, problem);
             return Ok(());
         }
+
         let topic = cluster.topic(&table.topic, false, Instant::now() + METADATA_DELAY_MAX).await?;
         let mut row = Vec::new();
         json::write_schema(&mut row, &table.row)?;
@@ -175,6 +185,7 @@ impl TableTopics {
         description.is_loading = self.is_loading;
         description.key = key.fields().iter().map(|(name, _)| name.to_string()).collect();
         description.row = serde_json::from_slice(&row).map_err(invalid)?;
+
         let writer = match &mut self.writer {
             Some(writer) => writer,
             none => {
@@ -184,12 +195,13 @@ impl TableTopics {
                 none.insert(SchemaWriter::open(&access).await?)
             }
         };
+
         writer.write(description.record_key(), serde_json::to_vec(&description).map_err(invalid)?).await
     }
 }
 
-/// Returns if the call lasts while a table's topic is deleted. A producer would wait for that topic indefinitely, whereas a task that
-/// starts again creates it.
+/// Completes with an error once a table's topic is found deleted. The task races this against each poll and its sends,
+/// because a producer would wait for that topic indefinitely, whereas a task that starts again creates it.
 pub(super) async fn deleted_topic(
     context: &SourceTaskContext,
     vanished: &VanishedTopics,
@@ -223,6 +235,7 @@ fn obstacle_to_sql<'a>(table: &'a CapturedTable, task: &Task) -> Option<(&'a str
     if !task.chain.is_empty() {
         return Some(("transforms", "one may change any row, so SQL does not list its tables by itself"));
     }
+
     let worker = &*task.setup.worker;
     let key = ConverterChoice::of_connector(worker, &task.config, "key");
     let value = ConverterChoice::of_connector(worker, &task.config, "value");
@@ -234,6 +247,7 @@ fn obstacle_to_sql<'a>(table: &'a CapturedTable, task: &Task) -> Option<(&'a str
                        Values in JSON need logical.format=text, and a worker that adds schema headers";
         return Some(("converters", problem));
     }
+
     let is_avro_name = |name: &str| {
         name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
             && !name.starts_with(|first: char| first.is_ascii_digit())
@@ -255,7 +269,7 @@ async fn has_records(topic: &Arc<str>, admin: &Admin) -> Result<bool> {
     Ok(false)
 }
 
-/// Returns whether the topic is new.
+/// Creates a table's topic unless it exists. Returns whether the topic is new.
 async fn create(
     topic: &Arc<str>,
     task: &Task,
@@ -267,6 +281,7 @@ async fn create(
     if admin.describe_topics(std::slice::from_ref(topic)).await?.iter().all(client::error::Result::is_ok) {
         return Ok(false);
     }
+
     task.setup.permit.check_creation(admin, topic).await?;
     match creation {
         Some(creation) => creation.before(admin, topic).await?,
@@ -289,6 +304,7 @@ async fn compact(topic: &str, is_created: bool, task: &Task, admin: &Admin) -> R
         if !configs.is_deleting() || retention_ms.or(limit("retention.bytes")).is_none() {
             return Ok(());
         }
+
         if !is_created && !task.setup.permit.allows_topic(Operation::AlterConfigs, topic) {
             return Err(Error::fatal("the connector's owner may not alter its configs"));
         }
@@ -297,6 +313,7 @@ async fn compact(topic: &str, is_created: bool, task: &Task, admin: &Admin) -> R
         changes.extend(retention_ms.map(|ms| set("min.compaction.lag.ms", &ms.to_string())));
         Ok(admin.alter_config(ResourceType::Topic, topic, &changes).await?)
     };
+
     match altered.await {
         Err(error) if !error.is_retriable() => {
             let problem =

@@ -8,11 +8,11 @@ use tokio::sync::watch;
 
 use super::config::WorkerConfig;
 use super::converter_choice::converter;
-use super::error_tolerance_and_dlq::Errors;
-use super::flow::Flow;
-use super::isolation_and_deadline::{Heart, Isolated};
+use super::error_tolerance_and_dlq::ErrorHandler;
+use super::isolation_and_deadline::{Isolated, WatchdogState};
 use super::metrics::TaskMetrics;
 use super::offset_store::OffsetStore;
+use super::task_health::TaskHealth;
 use super::{sink_task, source_task};
 use crate::config::{Config, Properties};
 use crate::connector::{Progress, SourceTaskContext};
@@ -28,10 +28,10 @@ use crate::warnings::Warnings;
 
 /// The target state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum TargetState {
     Run,
     Pause,
-    End,
+    Stop,
 }
 
 /// Receives a task's state changes, with the trace of a failure, and the topics that it uses.
@@ -75,15 +75,15 @@ pub(crate) struct TaskSetup {
     pub(crate) permit: Arc<Permit>,
     pub(crate) listener: Arc<dyn Listener>,
     pub(crate) warnings: Warnings,
-    pub(crate) flow: Flow,
+    pub(crate) health: TaskHealth,
 }
 
 /// A handle on a running task.
 pub(crate) struct RunningTask {
-    wanted: watch::Sender<Wanted>,
+    wanted: watch::Sender<TargetState>,
     pub(crate) metrics: Arc<TaskMetrics>,
     pub(crate) warnings: Warnings,
-    flow: Flow,
+    health: TaskHealth,
     context: Option<SourceTaskContext>,
 }
 
@@ -95,16 +95,16 @@ pub(super) struct Task {
     pub(super) value: Box<dyn Converter>,
     pub(super) header: Box<dyn Converter>,
     pub(super) chain: Chain,
-    pub(super) errors: Arc<Errors>,
-    pub(super) wanted: watch::Receiver<Wanted>,
-    pub(super) heart: Arc<Heart>,
+    pub(super) errors: Arc<ErrorHandler>,
+    pub(super) wanted: watch::Receiver<TargetState>,
+    pub(super) watchdog: Arc<WatchdogState>,
     pub(super) metrics: Arc<TaskMetrics>,
 }
 
 impl RunningTask {
     /// Sets the task's target state.
-    pub(crate) fn want(&self, wanted: Wanted) {
-        self.flow.set_paused(wanted == Wanted::Pause, now_ms());
+    pub(crate) fn want(&self, wanted: TargetState) {
+        self.health.set_paused(wanted == TargetState::Pause, now_ms());
         self.wanted.send_if_modified(|now| std::mem::replace(now, wanted) != wanted);
     }
 
@@ -114,27 +114,28 @@ impl RunningTask {
     }
 }
 
-/// Starts a task. The returned future completes when it stops, with `Ok` if the stop was requested.
+/// Starts a task. The returned future completes when the task stops, with `Ok` if the stop was requested.
 pub(crate) fn start_task(
     setup: TaskSetup,
-    first: Wanted,
+    first: TargetState,
 ) -> (RunningTask, impl Future<Output = Result<()>> + Send + 'static) {
-    let (wanted, want) = watch::channel(first);
+    let (wanted, target_state) = watch::channel(first);
     let metrics = Arc::new(TaskMetrics::default());
     let context = setup.plugin.is_source().then(SourceTaskContext::default);
     let running = RunningTask {
         wanted,
         metrics: metrics.clone(),
         warnings: setup.warnings.clone(),
-        flow: setup.flow.clone(),
+        health: setup.health.clone(),
         context: context.clone(),
     };
-    setup.flow.start(now_ms());
+
+    setup.health.start(now_ms());
     running.want(first);
     let deadline = deadline(&setup.connector);
-    let mut isolated = Isolated::start(&setup.id.connector.clone(), deadline, move |heart| async move {
-        setup.flow.attach(heart.clone());
-        let task = Task::new(setup, want, heart, metrics).await?;
+    let mut isolated = Isolated::start(&setup.id.connector.clone(), deadline, move |watchdog| async move {
+        setup.health.attach(watchdog.clone());
+        let task = Task::new(setup, target_state, watchdog, metrics).await?;
         match (task.setup.plugin.tasks, context) {
             (Tasks::Source(make), Some(context)) => source_task::run(task, make(), context).await,
             (Tasks::Sink(make), _) => sink_task::run(task, make()).await,
@@ -153,8 +154,8 @@ pub(crate) fn deadline(connector: &Properties) -> Duration {
 impl Task {
     async fn new(
         setup: TaskSetup,
-        wanted: watch::Receiver<Wanted>,
-        heart: Arc<Heart>,
+        wanted: watch::Receiver<TargetState>,
+        watchdog: Arc<WatchdogState>,
         metrics: Arc<TaskMetrics>,
     ) -> Result<Self> {
         crate::herder::check_unused(&setup.plugin, &setup.connector)?;
@@ -165,34 +166,36 @@ impl Task {
         };
         let tables =
             [connector_config::CONNECTOR, common[0], common[1], connector_config::OTTLA, setup.plugin.keys];
+
         // The task's configuration overrides the connector's.
         let mut properties = setup.connector.clone();
         properties.extend(setup.task.clone());
         crate::path_policy::check_key_files(&properties)?;
         setup.permit.require(needs(&properties, setup.plugin.is_source()))?;
         let config = Config::parse(&tables, &properties)?.with_warnings(setup.warnings.clone());
+
         Ok(Self {
             key: converter(&setup.worker, &setup.plugin, &config, "key")?,
             value: converter(&setup.worker, &setup.plugin, &config, "value")?,
             header: converter(&setup.worker, &setup.plugin, &config, "header")?,
             chain: Chain::with_warnings(&setup.connector, &setup.warnings)?,
-            errors: Arc::new(Errors::new(&setup, &config).await?),
+            errors: Arc::new(ErrorHandler::new(&setup, &config).await?),
             config,
             setup,
             wanted,
-            heart,
+            watchdog,
             metrics,
         })
     }
 
     /// Reports the task's state.
     pub(super) fn state(&self, state: State) {
-        self.say(state, None);
+        self.report_state(state, None);
     }
 
     /// Reports the task's state with a trace, such as the error that it is retrying.
-    pub(super) fn say(&self, state: State, trace: Option<String>) {
-        if !self.heart.is_given_up() {
+    pub(super) fn report_state(&self, state: State, trace: Option<String>) {
+        if !self.watchdog.is_abandoned() {
             self.setup.listener.state(&self.setup.id, state, trace);
         }
     }
@@ -209,9 +212,9 @@ impl Task {
         )))
     }
 
-    /// Returns the target state, which is `End` once the handle is dropped.
-    pub(super) fn wanted(&self) -> Wanted {
-        if self.wanted.has_changed().is_err() { Wanted::End } else { *self.wanted.borrow() }
+    /// Returns the target state, which is `Stop` once the handle is dropped.
+    pub(super) fn wanted(&self) -> TargetState {
+        if self.wanted.has_changed().is_err() { TargetState::Stop } else { *self.wanted.borrow() }
     }
 
     /// Retries a call after retriable errors, until `errors.retry.timeout` elapses.
@@ -222,15 +225,17 @@ impl Task {
                 Err(error) if error.is_retriable() => error,
                 result => return result,
             };
+
             let Some(at) = self.errors.retry_at(since, tries) else { return Err(error) };
             tracing::warn!(task = %self.setup.id, %error, "{what} will be retried");
-            self.setup.flow.block(&error);
+            self.setup.health.block(&error);
             TaskMetrics::add(&self.metrics.retries, 1);
             tries += 1;
+
             let mut wanted = self.wanted.clone();
             tokio::select! {
                 () = tokio::time::sleep_until(at) => {}
-                _ = wanted.wait_for(|wanted| *wanted == Wanted::End) => return Err(error),
+                _ = wanted.wait_for(|wanted| *wanted == TargetState::Stop) => return Err(error),
             }
         }
     }

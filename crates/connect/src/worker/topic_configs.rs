@@ -23,7 +23,7 @@ impl TopicConfigs {
         self.has_policy("compact")
     }
 
-    /// Whether retention applies to it.
+    /// Returns whether retention deletes the topic's records.
     pub(super) fn is_deleting(&self) -> bool {
         self.has_policy("delete")
     }

@@ -24,27 +24,30 @@ pub(crate) async fn make(
     if known.into_iter().next().is_some_and(|described| described.is_ok()) {
         return Ok(());
     }
+
     let new = |factor| NewTopic {
         replication_factor: Some(factor),
         partitions: Some(partitions),
         configs: BTreeMap::from_iter(configs.iter().cloned()),
         ..NewTopic::new(topic)
     };
-    let ask = async |factor| {
+    let create = async |factor| {
         let made = admin.create_topics(&[new(factor)], false).await?;
         made.into_iter().next().unwrap_or(Err(client::Error::Closed)).map(drop)
     };
     let code =
         |result: &std::result::Result<(), client::Error>| result.as_ref().err().and_then(client::Error::code);
-    let mut made = ask(replication_factor).await;
+
+    let mut made = create(replication_factor).await;
     if code(&made) == Some(ErrorCode::INVALID_REPLICATION_FACTOR) && replication_factor > 1 {
         tracing::warn!(
             topic,
             replication_factor,
             "too few brokers for the replication factor; using the cluster's default"
         );
-        made = ask(-1).await;
+        made = create(-1).await;
     }
+
     if code(&made) == Some(ErrorCode::TOPIC_ALREADY_EXISTS) {
         return Ok(());
     }
@@ -109,13 +112,16 @@ impl Group {
         if name == "default" {
             group.include.push(Regex::new("").expect("the default group matches every topic"));
         }
+
         for (key, value) in own {
             let wrong = |why: String| {
                 Error::config(format!("Invalid value {value} for configuration {prefix}{key}: {why}"))
             };
             let regexes = || {
-                let each = value.split(',').map(|one| Regex::new(&format!("^(?:{})$", one.trim())));
-                each.collect::<std::result::Result<Vec<_>, _>>()
+                let compiled =
+                    value.split(',').map(|pattern| Regex::new(&format!("^(?:{})$", pattern.trim())));
+                compiled
+                    .collect::<std::result::Result<Vec<_>, _>>()
                     .map_err(|_| wrong("Invalid regex".to_owned()))
             };
             match key {

@@ -51,16 +51,18 @@ pub(super) fn write_readable(json: &mut Vec<u8>, schema: Option<&Schema>, value:
     true
 }
 
-/// Writes a number without trailing zeros. One that fits 64 bits needs no allocation.
+/// Writes a decimal without trailing zeros. A decimal that fits 64 bits needs no allocation.
 fn write_decimal(json: &mut Vec<u8>, number: &Decimal) {
     let (Ok(unscaled), mut scale @ 0..=18) = (i64::try_from(&number.unscaled), number.scale) else {
         return json.extend_from_slice(number.normalized().to_plain_string().as_bytes());
     };
+
     let mut magnitude = unscaled.unsigned_abs();
     while scale > 0 && magnitude % 10 == 0 {
         magnitude /= 10;
         scale -= 1;
     }
+
     if unscaled < 0 {
         json.push(b'-');
     }
@@ -72,7 +74,7 @@ fn write_decimal(json: &mut Vec<u8>, number: &Decimal) {
     }
 }
 
-/// Pads with zeros to at least `count` digits.
+/// Writes a number, padded with leading zeros to at least `count` digits.
 fn write_digits(json: &mut Vec<u8>, number: u64, count: usize) {
     let mut buffer = itoa::Buffer::new();
     let digits = buffer.format(number).as_bytes();
@@ -103,6 +105,7 @@ pub(super) fn parse(schema: &SchemaRef, json: &Value) -> Option<Value> {
         let scaled = Struct::new(schema.clone()).with("scale", number.scale).ok()?;
         return Some(scaled.with("value", number.to_bytes()).ok()?.into());
     }
+
     let text = json.as_str()?;
     let days = || i32::try_from(parse_millis(text)? / DAY_MS).ok();
     let time_ms = || i32::try_from(parse_time_micros(text)? / 1000).ok();
@@ -119,7 +122,8 @@ pub(super) fn parse(schema: &SchemaRef, json: &Value) -> Option<Value> {
     }
 }
 
-/// Beyond the calendar's range, the text is a number of milliseconds.
+/// Parses a date or timestamp to milliseconds. A value beyond the calendar's range was written as a number of
+/// milliseconds.
 fn parse_millis(text: &str) -> Option<i64> {
     parse_micros(text).map(|micros| micros.div_euclid(1000)).or_else(|| text.parse().ok())
 }
@@ -132,6 +136,7 @@ fn parse_micros(text: &str) -> Option<i64> {
         Some((date, time)) => (date, parse_time_micros(time.strip_suffix('Z').unwrap_or(time))?),
         None => (text, 0),
     };
+
     let mut numbers = date.rsplitn(3, '-').map(|number| number.parse().ok());
     let day = numbers.next()??;
     let month = numbers.next()??;

@@ -16,16 +16,19 @@ pub(super) fn typed(schema: &SchemaRef, json: Value, encoding: Encoding) -> Resu
             _ => Err(Error::data(format!("Invalid null value for required {} field", schema.kind))),
         };
     }
+
     if encoding.text
         && let Some(value) = logical::parse(schema, &json)
     {
         return Ok(value);
     }
+
     let found = json.kind();
     let wrong = || Error::data(format!("a JSON {found} is not valid for a schema of type {}", schema.kind));
     if let Some(logical) = schema.logical() {
         return typed_logical(logical, json).ok_or_else(wrong);
     }
+
     let integer = |json: &Value| match json {
         Value::Int64(value) => Some(*value),
         _ => None,
@@ -39,6 +42,7 @@ pub(super) fn typed(schema: &SchemaRef, json: Value, encoding: Encoding) -> Resu
         }
         _ => None,
     };
+
     let value = match (&schema.kind, json) {
         (Kind::Boolean, Value::Boolean(value)) => Some(Value::Boolean(value)),
         (Kind::Int8, json) => integer(&json).and_then(|value| value.try_into().ok()).map(Value::Int8),

@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 
 /// Reads one document. Depth is limited by serde_json.
 pub(super) fn parse(bytes: &[u8]) -> Result<Value> {
-    // One check of the encoding is cheaper than one for each string.
+    // Checking the UTF-8 of the whole document once is cheaper than checking each string.
     match std::str::from_utf8(bytes) {
         Ok(text) => parse_from(StrRead::new(text), bytes),
         Err(_) => parse_from(SliceRead::new(bytes), bytes),
@@ -34,7 +34,7 @@ fn parse_from<'de>(reader: impl Read<'de>, bytes: &[u8]) -> Result<Value> {
 /// Finds the source text of a number, which serde does not pass on. The input is scanned only as far as it has floats.
 struct Numbers<'a> {
     rest: Cell<&'a [u8]>,
-    /// Numbers that were visited since the last scan.
+    /// How many numbers serde has visited since the last scan. The next scan passes over that many.
     skipped: Cell<usize>,
     /// Whether no number has more than 14 digits.
     are_short: OnceCell<bool>,
@@ -45,17 +45,18 @@ impl<'a> Numbers<'a> {
         self.skipped.set(self.skipped.get() + 1);
     }
 
-    /// Whether serde's value is certainly the number's nearest float, so that its text is not needed. It is if the
-    /// digits and their power of ten are both exact as floats.
+    /// Returns whether serde's value is certainly the nearest float to the number, so that the source text is not
+    /// needed. That holds if both the digits and their power of ten are exact as floats.
     fn is_exact(&self, value: f64) -> bool {
         let are_short = self.are_short.get_or_init(|| {
-            // Any 15 adjacent bytes include one of these chunks.
+            // Any run of 15 digits covers one of these 8-byte chunks completely.
             let (chunks, _) = self.rest.get().as_chunks::<8>();
             !chunks.iter().any(|chunk| chunk.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.')))
         });
         *are_short && (1e-7..1e22).contains(&value.abs())
     }
 
+    /// Returns the text of the next number in the input, and skips everything before it.
     fn next(&self) -> Option<&'a [u8]> {
         let (rest, mut at, mut in_string) = (self.rest.get(), 0, false);
         loop {
@@ -67,13 +68,14 @@ impl<'a> Numbers<'a> {
             }
             at += 1;
         }
+
         let length =
             rest[at..].iter().take_while(|byte| byte.is_ascii_digit() || b"+-.eE".contains(byte)).count();
         self.rest.set(&rest[at + length..]);
         Some(&rest[at..at + length])
     }
 
-    /// The exact value of the number that is being visited.
+    /// Returns the exact value of the number that serde is visiting, from its source text.
     fn current(&self) -> Option<Value> {
         let text = std::str::from_utf8(std::iter::from_fn(|| self.next()).nth(self.skipped.take())?).ok()?;
         let float: f64 = text.parse().ok()?;
@@ -81,6 +83,8 @@ impl<'a> Numbers<'a> {
         if text.len() <= 16 || text.contains(['e', 'E']) || !is_integer && float.to_string() == text {
             return Some(Value::Float64(float));
         }
+
+        // The number is long. It stays a float only if it differs from that float by trailing zeros.
         let exact: Decimal = text.parse().ok()?;
         let is_padded = || !is_integer && exact.normalized().to_plain_string() == float.to_string();
         Some(if is_padded() { Value::Float64(float) } else { Value::Decimal(exact) })
@@ -146,7 +150,7 @@ impl<'de> Visitor<'de> for Json<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> std::result::Result<Value, A::Error> {
         let mut map = Map::new();
         while let Some(key) = access.next_key::<String>()? {
-            // Most rows would outgrow the smallest table at once.
+            // Most rows would outgrow the smallest hash table at once, so room is reserved for several fields.
             if map.is_empty() {
                 map.reserve(7);
             }

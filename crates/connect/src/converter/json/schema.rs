@@ -19,6 +19,7 @@ pub(super) fn write(json: &mut Vec<u8>, schema: &Schema, writer: Writer, field: 
     };
     let failed = |error: std::io::Error| Error::data(error.to_string());
     write!(json, "{{\"type\":\"{name}\"").map_err(failed)?;
+
     match &schema.kind {
         Kind::Array(of) => {
             json.extend_from_slice(b",\"items\":");
@@ -40,6 +41,7 @@ pub(super) fn write(json: &mut Vec<u8>, schema: &Schema, writer: Writer, field: 
         }
         _ => {}
     }
+
     write!(json, ",\"optional\":{}", schema.optional).map_err(failed)?;
     text(json, "name", schema.name.as_deref())?;
     if let Some(version) = schema.version {
@@ -55,6 +57,7 @@ pub(super) fn write(json: &mut Vec<u8>, schema: &Schema, writer: Writer, field: 
         json.extend_from_slice(b",\"default\":");
         writer.value(json, Some(schema), default)?;
     }
+
     text(json, "field", field)?;
     json.push(b'}');
     Ok(())
@@ -74,6 +77,7 @@ fn write_schema(json: &mut Vec<u8>, schema: &Schema, writer: Writer) -> Result<(
 pub(super) fn read(json: &Value) -> Result<Schema> {
     let name = json.field("type").and_then(Value::as_str);
     let name = name.ok_or_else(|| Error::data("Schema must contain 'type' field"))?;
+
     let part = |key: &str, missing: &str| match json.field(key) {
         Some(part) => read(part).map(SchemaRef::from),
         None => Err(Error::data(missing)),
@@ -107,6 +111,7 @@ pub(super) fn read(json: &Value) -> Result<Schema> {
         }
         other => return Err(Error::data(format!("Unknown schema type: {other}"))),
     };
+
     let text = |key: &str| json.field(key).and_then(Value::as_str).map(str::to_owned);
     let parameters = match json.field("parameters") {
         Some(Value::Map(map)) => {
@@ -125,6 +130,7 @@ pub(super) fn read(json: &Value) -> Result<Schema> {
         parameters,
         ..Schema::of(kind)
     };
+
     if let Some(default) = json.field("default").filter(|default| !default.is_null()) {
         schema.default = Some(payload::typed(&schema.clone().into(), default.clone(), Encoding::default())?);
     }

@@ -25,6 +25,7 @@ impl Writer {
         if self.text && super::logical::write_readable(json, schema, value) {
             return Ok(());
         }
+
         match value {
             Value::Null => return self.null(json, schema),
             Value::Boolean(value) => write!(json, "{value}"),
@@ -90,6 +91,7 @@ impl Writer {
             Some(keys) => keys.kind == Kind::String && !keys.optional,
             None => map.keys().all(|key| key.as_str().is_some()),
         };
+
         json.push(if object { b'{' } else { b'[' });
         for (index, (key, value)) in map.iter().enumerate() {
             separate(json, index);
@@ -119,7 +121,7 @@ impl Writer {
                 string(json, name)?;
             }
             json.push(b':');
-            // The most common values skip the recursion.
+            // The most common kinds of value are written here, which saves a recursive call.
             match value {
                 Value::String(text) => string(json, text)?,
                 Value::Int64(number) if !self.text || schema.name.is_none() => integer(json, *number)?,
@@ -134,6 +136,7 @@ impl Writer {
     }
 }
 
+/// Writes the comma before each element but the first.
 pub(super) fn separate(json: &mut Vec<u8>, index: usize) {
     if index > 0 {
         json.push(b',');
@@ -147,7 +150,7 @@ fn integer(json: &mut Vec<u8>, number: i64) -> Result<()> {
 
 #[inline]
 pub(super) fn string(json: &mut Vec<u8>, text: &str) -> Result<()> {
-    // No branch for each byte, so that the check is vectorized.
+    // The fold has no branch for each byte, so that the compiler vectorizes the check.
     if text.bytes().fold(true, |is_plain, byte| is_plain & (byte >= b' ') & (byte != b'"') & (byte != b'\\'))
     {
         plain_string(json, text);

@@ -10,12 +10,12 @@ pub(super) fn identifier(name: &str) -> String {
     prefix.to_owned() + &name.replace(|c: char| !c.is_ascii_alphanumeric(), "_")
 }
 
-/// A valid dotted name.
+/// Makes each part of a dotted name a valid identifier.
 pub(super) fn full_name(name: &str) -> String {
     name.split('.').map(identifier).collect::<Vec<_>>().join(".")
 }
 
-/// The default of a scalar schema.
+/// Returns the default of a scalar schema as JSON.
 pub(super) fn default(schema: &Schema) -> Option<Json> {
     Some(match schema.default.as_ref()? {
         Value::String(text) => json!(text),
@@ -28,7 +28,7 @@ pub(super) fn default(schema: &Schema) -> Option<Json> {
     })
 }
 
-/// Adds a schema's annotations to a JSON object, its name under `name_key`.
+/// Adds a schema's annotations to a JSON object. The schema's name goes under `name_key`.
 pub(super) fn write(schema: &Schema, name_key: &str, node: &mut Json) {
     let narrow =
         matches!(schema.kind, Kind::Int8 | Kind::Int16).then(|| schema.kind.to_string().to_lowercase());
@@ -55,13 +55,16 @@ pub(super) fn read(mut schema: Schema, name_key: &str, node: &Json) -> Schema {
         (Kind::Float64, Some("float32")) => Kind::Float32,
         (kind, _) => kind,
     };
-    // The codec decides which values have Connect's logical types.
+
+    // An annotation cannot add or remove one of Connect's logical types, because the codec decides which values have
+    // those.
     if schema.logical().is_none()
         && let Some(name) =
             node[name_key].as_str().filter(|name| !name.starts_with("org.apache.kafka.connect.data."))
     {
         schema.name = Some(name.to_owned());
     }
+
     schema.version = node["connect.version"].as_i64().map(|version| version as i32).or(schema.version);
     schema.doc = node["connect.doc"].as_str().map(str::to_owned);
     for (name, value) in node["connect.parameters"].as_object().into_iter().flatten() {
@@ -73,7 +76,8 @@ pub(super) fn read(mut schema: Schema, name_key: &str, node: &Json) -> Schema {
     with_default(schema, &node["connect.default"])
 }
 
-/// Sets the default of a required scalar. An optional one gets none, because sinks would write it in place of a null.
+/// Sets the default of a required scalar. An optional scalar gets no default, because sinks would write the default in
+/// place of a null.
 pub(super) fn with_default(mut schema: Schema, default: &Json) -> Schema {
     if !default.is_null()
         && !schema.optional

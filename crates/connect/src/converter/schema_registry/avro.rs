@@ -13,6 +13,7 @@ use crate::data::{Kind, Logical, Schema, Value};
 
 const NAMESPACE: &str = "io.confluent.connect.avro";
 
+/// Returns the Avro schema of a Connect schema. With `annotate`, it includes the `connect.*` annotations.
 pub(super) fn define(schema: &Schema, annotate: bool) -> Json {
     Definer { annotate, default: annotations::default, records: HashMap::new() }.required(schema)
 }
@@ -46,7 +47,7 @@ fn any_default(schema: &Schema) -> Option<Json> {
 struct Definer {
     annotate: bool,
     default: fn(&Schema) -> Option<Json>,
-    /// Avro defines each name once.
+    /// The records that are already defined, by full name. Avro allows only one definition of each name.
     records: HashMap<String, Kind>,
 }
 
@@ -92,13 +93,17 @@ impl Definer {
                 "",
             ),
         };
+
         if self.annotate && node.is_object() {
             annotations::write(schema, "connect.name", &mut node);
         }
+
+        // A type without further attributes is written in its short form, such as `"int"`.
         if node.as_object().is_some_and(|keys| keys.len() == 1) { node["type"].take() } else { node }
     }
 
-    /// Different records of one name are numbered between `stem` and `suffix`.
+    /// Defines a record, or refers to its earlier definition. Different records of the same name get a number between
+    /// `stem` and `suffix`.
     fn record(&mut self, schema: &Schema, stem: &str, suffix: &str) -> Json {
         let mut full = format!("{stem}{suffix}");
         for number in 2.. {
@@ -110,10 +115,12 @@ impl Definer {
             }
         }
         self.records.insert(full.clone(), schema.kind.clone());
+
         let mut node = match full.rsplit_once('.') {
             Some((namespace, name)) => json!({"type": "record", "name": name, "namespace": namespace}),
             None => json!({"type": "record", "name": full}),
         };
+
         let fields = schema.fields().iter().map(|(name, schema)| {
             let mut field = json!({"name": identifier(name), "type": self.nullable(schema)});
             if let Some(default) = if schema.optional { Some(Json::Null) } else { (self.default)(schema) } {
@@ -126,14 +133,16 @@ impl Definer {
     }
 }
 
-/// Reads the schema's text, because the Avro parser drops the annotations of primitive types.
+/// Returns the Connect schema of a registered Avro schema. It reads the schema's text, because the Avro parser drops
+/// the annotations of primitive types.
 pub(super) fn describe(registered: &RegisteredSchema, kind: &SqlType, types: Types) -> Schema {
     let texts =
         [&registered.definition.schema].into_iter().chain(registered.references.iter().map(|(_, text)| text));
     describe_texts(texts.map(String::as_str), kind, types)
 }
 
-/// The first text is the schema, and the others are those that it references.
+/// Like [`describe`], for schemas given as text. The first text is the schema, and the others are the schemas that it
+/// references.
 pub(super) fn describe_texts<'a>(
     texts: impl IntoIterator<Item = &'a str>,
     kind: &SqlType,
@@ -151,10 +160,10 @@ struct Named<'a> {
     types: Types,
 }
 
-/// The full name that a node defines or refers to.
+/// Returns the full name that a node defines or refers to.
 fn name_of(node: &Json, enclosing: &str) -> Option<String> {
-    let (name, namespace) =
-        (node.as_str().or(node["name"].as_str())?, node["namespace"].as_str().unwrap_or(enclosing));
+    let name = node.as_str().or(node["name"].as_str())?;
+    let namespace = node["namespace"].as_str().unwrap_or(enclosing);
     Some(if name.contains('.') || namespace.is_empty() {
         name.to_owned()
     } else {
@@ -167,6 +176,7 @@ fn namespace_of<'a>(name: Option<&'a str>, enclosing: &'a str) -> &'a str {
 }
 
 impl<'a> Named<'a> {
+    /// Adds the named types that a node and its descendants define.
     fn collect(&mut self, node: &'a Json, enclosing: &str) {
         let name = name_of(node, enclosing).filter(|_| node.is_object());
         let fields = node["fields"].as_array().into_iter().flatten().map(|field| &field["type"]);
@@ -181,6 +191,7 @@ impl<'a> Named<'a> {
     }
 
     fn describe(&self, node: &Json, enclosing: &str, kind: &SqlType, optional: bool) -> Schema {
+        // An array is a union. With a single branch besides null, it is an optional value.
         if let Json::Array(all) = node {
             let branches: Vec<_> =
                 all.iter().filter(|branch| branch.get("type").unwrap_or(branch) != "null").collect();
@@ -195,9 +206,11 @@ impl<'a> Named<'a> {
             };
             return Schema { optional, ..schema_for(kind, &branch).named(format!("{NAMESPACE}.Union")) };
         }
+
         let name = name_of(node, enclosing).filter(|name| self.by_name.contains_key(name));
-        let (node, namespace) =
-            (name.as_ref().map_or(node, |name| self.by_name[name]), namespace_of(name.as_deref(), enclosing));
+        let node = name.as_ref().map_or(node, |name| self.by_name[name]);
+        let namespace = namespace_of(name.as_deref(), enclosing);
+
         let mut schema = schema_for(kind, &|child, kind| {
             let inner = |node| self.describe(node, namespace, kind, false);
             let entry = name_of(&node["items"], namespace).and_then(|name| self.by_name.get(&name));
@@ -213,6 +226,7 @@ impl<'a> Named<'a> {
                 ),
             }
         });
+
         schema.optional = optional || node.is_null();
         schema.name = schema.name.or(name.filter(|name| !name.starts_with(NAMESPACE)));
         if node.get("type").unwrap_or(node) == "float" {

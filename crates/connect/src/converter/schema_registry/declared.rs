@@ -8,21 +8,24 @@ use serde_json::value::RawValue;
 
 use crate::data::{Kind, Schema, SchemaRef};
 
-/// An INT64 of microseconds since the epoch in UTC.
+/// The schema name of an INT64 of microseconds since the epoch in UTC.
 pub const MICRO_INSTANT: &str = "ottla.time.MicroInstant";
-/// The same in nanoseconds.
+/// The schema name of an INT64 of nanoseconds since the epoch in UTC.
 pub const NANO_INSTANT: &str = "ottla.time.NanoInstant";
-/// An INT64 of nanoseconds since midnight.
+/// The schema name of an INT64 of nanoseconds since midnight.
 pub const NANO_TIME: &str = "ottla.time.NanoTime";
-/// A STRING such as `2024-02-29`.
+/// The schema name of a STRING with a date, such as `2024-02-29`.
 pub const ISO_DATE: &str = "ottla.time.IsoDate";
-/// The parameter of a decimal that stands for an unsigned integer. JSON has it as a number.
+/// The schema parameter that marks a decimal as standing for an unsigned integer. JSON writes such a decimal as a
+/// number.
 pub(crate) const UNSIGNED: &str = "ottla.unsigned";
-/// The parameter of a field whose type comes from its values.
+/// The schema parameter that marks a field which the JSON schema does not list, so that its type is inferred from its
+/// values.
 const UNLISTED: &str = "ottla.unlisted";
 const ZONED_TIMESTAMP: &str = "io.debezium.time.ZonedTimestamp";
 const JSON: &str = "io.debezium.data.Json";
-/// Bounds an object whose property names are data.
+/// The most unlisted properties of one object. The limit keeps the schema bounded if the property names are themselves
+/// data.
 const UNLISTED_MAX: usize = 1000;
 
 /// The converter setting with which the worker chooses the [`Types`].
@@ -31,10 +34,12 @@ pub(crate) const SETTING: &str = "ottla.types";
 /// How closely a converter follows the types of a registered schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Types {
-    /// As Confluent's converters do.
+    /// Types are mapped as Confluent's converters map them.
     Connect,
-    /// Exactly, but a time that Connect has a type for keeps that, because a transform expects it.
+    /// Types are mapped exactly, except that a time keeps Connect's type if there is one, because a transform expects
+    /// that type.
     DeclaredExceptTimes,
+    /// All types are mapped exactly.
     Declared,
 }
 
@@ -84,7 +89,7 @@ impl Types {
         }
     }
 
-    /// Returns `None` if the codec's schema will do.
+    /// Returns the exact schema of a Protobuf type, or `None` if the schema that the codec infers is sufficient.
     pub(super) fn of_protobuf(self, kind: &prost_reflect::Kind) -> Option<Schema> {
         Some(match (Exact::of(kind).filter(|_| self != Self::Connect)?, self) {
             (Exact::Unsigned, _) => {
@@ -117,6 +122,7 @@ fn unlisted(kind: Kind) -> SchemaRef {
 
 /// Returns the schema with the properties of a JSON value that it lacks, or `None` if it has them all. Invalid JSON is left to the codec.
 pub(super) fn with_unlisted(schema: &SchemaRef, text: &str) -> Result<Option<SchemaRef>, String> {
+    // The type of an unlisted property widens until it holds all values so far.
     if schema.parameters.contains_key(UNLISTED) {
         return Ok(match (&schema.kind, kind_of(text)) {
             (_, None) | (Kind::String, _) | (Kind::Float64, Some(Kind::Int64)) => None,
@@ -125,6 +131,7 @@ pub(super) fn with_unlisted(schema: &SchemaRef, text: &str) -> Result<Option<Sch
             _ => Some(unlisted(Kind::String)),
         });
     }
+
     let kind = match &schema.kind {
         Kind::Struct(_) => with_members(schema, text)?,
         Kind::Array(item) if has_struct(item) => {
@@ -146,6 +153,7 @@ fn has_struct(schema: &Schema) -> bool {
     }
 }
 
+/// Like [`with_unlisted`], for the elements of an array or map, which share one schema.
 fn with_each(schema: &SchemaRef, values: Vec<&RawValue>) -> Result<Option<SchemaRef>, String> {
     let mut extended = None;
     for value in values {
@@ -154,6 +162,7 @@ fn with_each(schema: &SchemaRef, values: Vec<&RawValue>) -> Result<Option<Schema
     Ok(extended)
 }
 
+/// Like [`with_unlisted`], for the members of an object.
 fn with_members(schema: &Schema, text: &str) -> Result<Option<Kind>, String> {
     let mut changed = indexmap::IndexMap::<std::sync::Arc<str>, SchemaRef>::new();
     for (name, value) in members(text).unwrap_or_default() {
@@ -166,6 +175,7 @@ fn with_members(schema: &Schema, text: &str) -> Result<Option<Kind>, String> {
     if changed.is_empty() {
         return Ok(None);
     }
+
     let mut fields: indexmap::IndexMap<_, _> =
         schema.fields().iter().map(|(name, field)| (name.clone(), field.clone())).collect();
     fields.extend(changed);

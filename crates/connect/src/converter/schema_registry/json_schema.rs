@@ -41,7 +41,7 @@ fn nullable(schema: &Schema) -> Json {
     if schema.optional { json!({"oneOf": [{"type": "null"}, define(schema)]}) } else { define(schema) }
 }
 
-/// Forbids other properties in all structs. Only then is adding a field a backward compatible change.
+/// Forbids additional properties in all structs. Only then is adding a field a backward compatible change.
 pub(super) fn close(node: &mut Json) {
     match node {
         Json::Array(items) => items.iter_mut().for_each(close),
@@ -66,8 +66,10 @@ pub(super) fn describe(
         .iter()
         .map(|(name, text)| (name.clone(), text.parse().unwrap_or_default()))
         .collect();
-    // This also rules out cycles of references below.
+
+    // The check also rules out cycles of references, which the walk below would follow forever.
     check_finite(&formats::codec::json_schema::infer(&root, &named)?)?;
+
     let walker = Walker { named: &named, types };
     // A record that is an object stays a struct, even if all its properties are unlisted.
     Ok(walker.plain(&root, &root, kind, false).0)
@@ -84,7 +86,7 @@ impl<'a> Walker<'a> {
         self.types.of_json(schema, format)
     }
 
-    /// Also returns the node's `format`.
+    /// Returns the schema of a node before [`Types::of_json`] is applied, together with the node's `format`.
     fn plain(
         &self,
         node: &'a Json,
@@ -97,6 +99,7 @@ impl<'a> Walker<'a> {
             let root = self.named.get(name).unwrap_or(root);
             return self.plain(root.pointer(pointer).unwrap_or(&Json::Null), root, kind, optional);
         }
+
         let choices: Vec<_> = node["oneOf"]
             .as_array()
             .or(node["anyOf"].as_array())
@@ -107,6 +110,7 @@ impl<'a> Walker<'a> {
         if let [choice] = choices[..] {
             return self.plain(choice, root, kind, true);
         }
+
         let schema = schema_for(kind, &|child, kind| match child {
             Child::Item => self.walk(&node["items"], root, kind, false),
             Child::Key => Schema { optional: false, ..self.walk(&Json::Null, root, kind, false) },
@@ -114,10 +118,13 @@ impl<'a> Walker<'a> {
             Child::Field(_, name) => {
                 let property = &node["properties"][name];
                 let is_required = property.get("connect.index").is_some()
-                    || node["required"].as_array().is_some_and(|names| names.iter().any(|one| one == name));
+                    || node["required"]
+                        .as_array()
+                        .is_some_and(|names| names.iter().any(|required| required == name));
                 self.walk(property, root, kind, !is_required)
             }
         });
+
         let schema = Schema { optional: optional || !node["type"].is_string(), ..schema };
         (annotations::read(schema, "title", node), node["format"].as_str())
     }

@@ -19,10 +19,12 @@ pub(super) fn define(schema: &Schema, keep_nulls: bool) -> Result<String> {
             schema.kind
         )));
     }
+
     let full = full_name(schema.name.as_deref().unwrap_or("ConnectDefault1"));
     let (package, name) = full
         .rsplit_once('.')
         .map_or((String::new(), &*full), |(package, name)| (format!("package {package};\n"), name));
+
     let mut definer = Definer { keep_nulls, imports: BTreeSet::new() };
     let message = definer.message(name, schema)?;
     let imports: String = definer.imports.iter().map(|file| format!("import \"{file}.proto\";\n")).collect();
@@ -41,15 +43,12 @@ impl Definer {
     fn message(&mut self, name: &str, schema: &Schema) -> Result<String> {
         let (mut text, mut nested) = (format!("message {name} {{\n"), Nested::new());
         for (index, (name, field)) in schema.fields().iter().enumerate() {
-            let optional = if self.keep_nulls
+            let needs_presence = self.keep_nulls
                 && field.optional
                 && field.logical().is_none()
-                && !matches!(field.kind, Kind::Struct(_))
-            {
-                "optional "
-            } else {
-                ""
-            };
+                && !matches!(field.kind, Kind::Struct(_));
+            let optional = if needs_presence { "optional " } else { "" };
+
             let mut single = |inner| self.single(inner, schema, &mut nested);
             let (kind, element) = match &field.kind {
                 Kind::Array(item) => (format!("repeated {}", single(item)?), item),
@@ -58,10 +57,13 @@ impl Definer {
             };
             text += &format!("  {kind} {} = {}{};\n", identifier(name), index + 1, self.options(element));
         }
+
         text.extend(nested.into_values());
         Ok(text + "}\n")
     }
 
+    /// Returns the Protobuf type of a value that is not repeated, and adds the imports and nested messages that the
+    /// type needs.
     fn single(&mut self, schema: &Schema, parent: &Schema, nested: &mut Nested) -> Result<String> {
         if let Some(logical) = schema.logical() {
             let name = match logical {
@@ -73,6 +75,7 @@ impl Definer {
             self.imports.insert(name.to_lowercase().replace('.', "/"));
             return Ok(format!(".{name}"));
         }
+
         Ok(match &schema.kind {
             Kind::Int8 | Kind::Int16 => "int32".to_owned(),
             Kind::Float32 => "float".to_owned(),
@@ -90,6 +93,8 @@ impl Definer {
                         .and_then(|name| name.rsplit('.').next())
                         .unwrap_or("ConnectDefault"),
                 );
+
+                // The name is extended until it clashes with no field and with no different nested message.
                 loop {
                     let text = self.message(&name, schema)?;
                     if parent.fields().get(&name).is_none()
@@ -103,6 +108,7 @@ impl Definer {
         })
     }
 
+    /// Returns the field options that keep what Protobuf's types cannot express, or an empty string.
     fn options(&mut self, schema: &Schema) -> String {
         let mut parameters = Vec::new();
         match schema.logical() {
@@ -116,6 +122,7 @@ impl Definer {
         if matches!(schema.kind, Kind::Int8 | Kind::Int16) {
             parameters.push(("connect.type", schema.kind.to_string().to_lowercase()));
         }
+
         if parameters.is_empty() {
             return String::new();
         }

@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 
 const PRECISION: &str = "connect.decimal.precision";
 
-/// What Confluent's converters declare for a decimal without a precision.
+/// The precision that Confluent's converters declare for a decimal without one.
 const PRECISION_DEFAULT: u16 = 64;
 
 /// The digits before the point that [`widened`] makes room for.
@@ -36,7 +36,7 @@ pub(super) fn widened(schema: &Schema) -> Schema {
     wide
 }
 
-/// The precision and scale to declare. No format has a negative scale.
+/// Returns the precision and scale to declare for a decimal. No format has a negative scale.
 pub(super) fn digits(schema: &Schema, scale: i32) -> (u32, u32) {
     let precision: u16 = schema
         .parameters
@@ -48,6 +48,7 @@ pub(super) fn digits(schema: &Schema, scale: i32) -> (u32, u32) {
     (fraction.max(precision.into()) + scale.min(0).unsigned_abs(), fraction)
 }
 
+/// Returns the codecs' type for a Connect schema. `field_name` maps the name of each field.
 pub(super) fn kind_of(schema: &Schema, field_name: &dyn Fn(&str) -> Result<String>) -> Result<SqlType> {
     Ok(match (schema.logical(), &schema.kind) {
         (Some(Logical::Decimal(scale)), _) => {
@@ -83,7 +84,7 @@ pub(super) enum Child<'a> {
     Field(usize, &'a str),
 }
 
-/// The schema of a type. `child` returns the schemas of its parts.
+/// Returns the Connect schema of a codec's type. `child` returns the schemas of the type's parts.
 pub(super) fn schema_for(kind: &SqlType, child: &dyn Fn(Child<'_>, &SqlType) -> Schema) -> Schema {
     match kind {
         SqlType::Boolean => Schema::boolean(),
@@ -125,6 +126,7 @@ pub(super) fn schema_of(value: &Value) -> Result<SchemaRef> {
     }))
 }
 
+/// Converts a Connect value to a value of the codecs.
 pub(super) fn export(value: &Value, schema: &Schema) -> Result<Datum> {
     let value = schema.default.as_ref().filter(|_| value.is_null() && !schema.optional).unwrap_or(value);
     Ok(match (value, &schema.kind) {
@@ -168,7 +170,7 @@ fn scalar(value: &Value) -> Result<Datum> {
         Value::Int16(number) => Datum::Integer((*number).into()),
         Value::Int32(number) => Datum::Integer(*number),
         Value::Int64(number) => Datum::Bigint(*number),
-        // Converted through its decimal form, so that JSON has 1.1 and not 1.100000023841858.
+        // A float is widened through its decimal form, so that JSON has 1.1 and not 1.100000023841858.
         Value::Float32(number) => Datum::Double(number.to_string().parse().unwrap_or(f64::from(*number))),
         Value::Float64(number) => Datum::Double(*number),
         Value::Boolean(truth) => Datum::Boolean(*truth),
@@ -185,6 +187,7 @@ fn scalar(value: &Value) -> Result<Datum> {
     })
 }
 
+/// Converts a value of the codecs to a Connect value with this schema.
 pub(super) fn import(value: &Datum, schema: &SchemaRef) -> Result<Value> {
     let mismatch = || Error::data(format!("{value:?} does not fit its schema of type {}", schema.kind));
     Ok(match (value, &schema.kind) {
@@ -193,7 +196,7 @@ pub(super) fn import(value: &Datum, schema: &SchemaRef) -> Result<Value> {
         (Datum::Integer(number), Kind::Int8) => Value::Int8((*number).try_into().map_err(|_| mismatch())?),
         (Datum::Integer(number), Kind::Int16) => Value::Int16((*number).try_into().map_err(|_| mismatch())?),
         (Datum::Integer(number), _) => Value::Int32(*number),
-        // These two are Protobuf's exact times, for a transform that needs Connect's types.
+        // The next two arms narrow Protobuf's exact times, for a transform that needs Connect's types.
         (Datum::Bigint(nanos), Kind::Int32) => {
             Value::Time((nanos / 1_000_000).try_into().map_err(|_| mismatch())?)
         }

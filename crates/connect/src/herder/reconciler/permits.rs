@@ -7,7 +7,7 @@ use crate::config::Properties;
 use crate::herder::Herder;
 use crate::owners::{Owner, Permit, needs};
 
-/// By connector. A permit lasts as long as the owner and the configuration that it was made for.
+/// The permits, by connector name. A permit lasts as long as the owner and the configuration that it was made for.
 #[derive(Default)]
 pub(super) struct Permits(BTreeMap<String, (Owner, Properties, Arc<Permit>)>);
 
@@ -15,7 +15,7 @@ pub(super) struct Permits(BTreeMap<String, (Owner, Properties, Arc<Permit>)>);
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Clearance {
     owner: Option<Owner>,
-    /// The trace of its status while it is paused.
+    /// The trace that the status shows while the connector or task is paused for a missing permission.
     pub(super) denial: Option<String>,
 }
 
@@ -37,12 +37,14 @@ impl Permits {
                     permit.clone()
                 }
                 _ => {
-                    // With such an error the connector fails when it starts, and a task checks its needs again.
+                    // Errors are ignored here: an unknown class or a missing secret fails the connector when it
+                    // starts, and a task checks its needs again.
                     let is_source = herder.plugin_of(config).is_ok_and(|plugin| plugin.is_source());
                     let needs = needs(&providers.resolve(config).unwrap_or_default(), is_source);
                     Arc::new(herder.owners().permit(owner, needs).await)
                 }
             };
+
             let denial = permit
                 .denial()
                 .map(|reason| providers.redactor(config)(&format!("paused, because {reason}\n")));
@@ -56,7 +58,8 @@ impl Permits {
         self.0.get(connector).map(|(.., permit)| permit.clone()).unwrap_or_default()
     }
 
-    /// Forgets the topics that paused tasks have used, which they may not need again.
+    /// Drops a connector's permit if it is denied. That forgets the topics that the paused tasks have used, which they
+    /// may not need again.
     pub(super) fn forget_if_denied(&mut self, connector: &str) {
         if self.of(connector).denial().is_some() {
             self.0.remove(connector);

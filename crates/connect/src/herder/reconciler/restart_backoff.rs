@@ -10,13 +10,13 @@ use super::{Entry, Phase};
 use crate::config::{Config, Properties};
 use crate::connector_config;
 use crate::error::{Error, Result};
-use crate::worker::Flow;
+use crate::worker::TaskHealth;
 
 const DELAY_MAX: &str = "task.restart.delay.max.ms";
-/// A failure after a run of this length, or of the longest delay if that is more, counts as the first.
+/// After a run of this length, or of the longest delay if that is more, a failure counts as the first one again.
 const STABLE_RUN: Duration = Duration::from_secs(300);
 
-/// The delays of a connector's settings.
+/// The restart delays that a connector's settings ask for.
 struct Backoff {
     first: Duration,
     longest: Duration,
@@ -42,39 +42,44 @@ impl<T, C> Entry<T, C> {
         matches!(self.phase, Phase::Down(_))
     }
 
-    pub(super) fn again(&self) -> Option<Instant> {
-        if let Phase::Down(again) = self.phase { again } else { None }
+    /// Returns the time of the scheduled restart, if there is one.
+    pub(super) fn restart_at(&self) -> Option<Instant> {
+        if let Phase::Down(restart_at) = self.phase { restart_at } else { None }
     }
 
     /// Returns whether a scheduled restart is due.
     pub(super) fn is_due(&self) -> bool {
-        self.again().is_some_and(|again| again <= Instant::now())
+        self.restart_at().is_some_and(|restart_at| restart_at <= Instant::now())
     }
 
-    /// Records that it has stopped. After a failure, schedules the restart, tells `flow`, and returns the trace for its
-    /// status.
+    /// Records that the connector or task has stopped. After a failure, this schedules the restart, reports the error
+    /// to `health`, and returns the trace for the status.
     pub(super) fn failed(
         &mut self,
         result: Result<()>,
         connector: &Properties,
-        flow: &Flow,
+        health: &TaskHealth,
     ) -> Option<String> {
         let Err(error) = result else {
             self.phase = Phase::Down(None);
             return None;
         };
+
         let backoff = Backoff::of(connector);
         if self.since.elapsed() > backoff.longest.max(STABLE_RUN) {
             self.failures = 0;
         }
-        // Each attempt repeats the records since the last offset, such as a whole snapshot.
+
+        // An error that would recur gets no restart, because each attempt repeats the records since the last offset,
+        // such as a whole snapshot.
         let restarts = !backoff.first.is_zero() && !error.recurs();
         let delay = restarts.then(|| backoff.delay(self.failures));
         self.failures = self.failures.saturating_add(1);
         self.phase = Phase::Down(delay.map(|delay| Instant::now() + delay));
+
         let trace = trace(&error);
         let now_ms = now_ms();
-        flow.fail(error, delay.map(|delay| now_ms.saturating_add(delay.as_millis() as i64)), now_ms);
+        health.fail(error, delay.map(|delay| now_ms.saturating_add(delay.as_millis() as i64)), now_ms);
         Some(trace)
     }
 }
@@ -97,17 +102,12 @@ mod tests {
         ] {
             let connector = settings.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
             let connector = Properties::from_iter(connector);
-            let mut entry: Entry<(), ()> = Entry {
-                made_of: (),
-                number: 1,
-                phase: Phase::Down(None),
-                failures: 0,
-                since: Instant::now(),
-            };
+            let mut entry: Entry<(), ()> =
+                Entry { spec: (), number: 1, phase: Phase::Down(None), failures: 0, since: Instant::now() };
             let delays = expected.map(|_| {
-                let flow = Flow::default();
-                entry.failed(Err(Error::fatal("it has failed")), &connector, &flow);
-                let finding = flow.failure("in", &str::to_owned).unwrap();
+                let health = TaskHealth::default();
+                entry.failed(Err(Error::fatal("it has failed")), &connector, &health);
+                let finding = health.failure("in", &str::to_owned).unwrap();
                 (finding.retry_at_ms.unwrap() - finding.since_ms.unwrap()) / 1000
             });
             assert_eq!(delays, expected, "{settings}");

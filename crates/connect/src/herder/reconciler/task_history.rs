@@ -13,7 +13,8 @@ use crate::warnings::Warnings;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const COUNT_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
-/// It outlasts a failure and the automatic restart after it. Clones share it.
+/// The warnings and findings of a task. The history outlasts a failure and the automatic restart after it, and clones
+/// share it.
 #[derive(Clone)]
 pub(super) struct TaskHistory {
     connector: String,
@@ -25,11 +26,11 @@ impl TaskHistory {
         Self { connector: connector.to_owned(), warnings: Warnings::of_connector(properties) }
     }
 
-    /// `redact` removes the secrets from a message.
+    /// Returns the current warnings and findings. `redact` removes the secrets from a message.
     pub(super) fn remarks(&self, redact: &dyn Fn(&str) -> String) -> Remarks {
         let mut warnings = self.warnings.list();
         let findings =
-            self.warnings.flow.findings(&self.connector, &self.warnings.about_data(), redact, now_ms());
+            self.warnings.health.findings(&self.connector, &self.warnings.about_data(), redact, now_ms());
         for warning in &mut warnings {
             warning.message = redact(&warning.message);
         }
@@ -40,7 +41,7 @@ impl TaskHistory {
     /// backoff, because they can change with every record.
     pub(super) async fn watch(self, at_start: Remarks, publish: impl Fn()) -> Infallible {
         let codes = |remarks: &Remarks| Vec::from_iter(remarks.findings.iter().map(|finding| finding.code));
-        // The status that the task starts with has these.
+        // The task's first status already has the remarks from the start.
         let mut published = at_start;
         let mut published_at = Instant::now();
         let mut count_interval = CHECK_INTERVAL;

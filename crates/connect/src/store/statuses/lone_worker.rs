@@ -1,7 +1,8 @@
-//! The statuses of a worker without a group. They are in memory, so that they stay current while its brokers refuse writes.
+//! The statuses of a worker without a group. The statuses are kept in memory, so that they stay current while the
+//! brokers refuse writes.
 //!
-//! Only the warnings about data are copied to the status topic, in the background, because a restart does not bring them back.
-//! The topic is created for the first of them.
+//! Only the warnings about data are copied to the status topic, in the background, because a restart does not bring
+//! them back. The topic is created when the first such warning occurs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use async_trait::async_trait;
 use base::sync::RwLock;
 use tokio::sync::watch;
 
-use super::{Known, Remarks, Statuses, entry};
+use super::{Remarks, Statuses, StoredStatuses, entry};
 use crate::error::Result;
 use crate::status::{State, Status, TaskId};
 use crate::store::{Entry, Log, MemoryLog, Replay};
@@ -19,7 +20,8 @@ use crate::worker::is_about_data;
 
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Tells the copier of each change.
+/// A log in memory that notifies the background task of each change, so that the task copies the warnings to the
+/// topic.
 struct WatchedLog {
     memory: MemoryLog,
     changes: watch::Sender<()>,
@@ -38,9 +40,10 @@ impl Log for WatchedLog {
     }
 }
 
-fn warnings_about_data(state: &RwLock<Known>) -> BTreeMap<TaskId, Remarks> {
+fn warnings_about_data(state: &RwLock<StoredStatuses>) -> BTreeMap<TaskId, Remarks> {
     let of_task = |(id, remarks): (&TaskId, &Remarks)| {
-        let findings = Vec::from_iter(remarks.findings.iter().filter(|one| is_about_data(one)).cloned());
+        let findings =
+            Vec::from_iter(remarks.findings.iter().filter(|finding| is_about_data(finding)).cloned());
         (!findings.is_empty()).then(|| (id.clone(), Remarks { warnings: Vec::new(), findings }))
     };
     state.read().remarks.iter().filter_map(of_task).collect()
@@ -64,7 +67,8 @@ fn differences(stored: &BTreeMap<TaskId, Remarks>, current: &BTreeMap<TaskId, Re
 }
 
 impl Statuses {
-    /// `open` opens the status topic, and creates it if it is missing.
+    /// Creates the store, with the warnings that the status topic has. `open` opens that topic, and creates it if it
+    /// is missing.
     pub(crate) async fn of_lone_worker<F>(
         has_topic: bool,
         open: impl Fn(Replay) -> F + Send + Sync + 'static,
@@ -75,16 +79,19 @@ impl Statuses {
         let (in_topic, replay) = Self::replayed();
         let mut topic = if has_topic { Some(open(replay).await?) } else { None };
         let mut stored = warnings_about_data(&in_topic);
+
         let (changes, mut changed) = watch::channel(());
         let statuses = Self::new(|replay| Box::new(WatchedLog { memory: MemoryLog::new(replay), changes }));
         let state = statuses.state.clone();
         state.write().remarks = stored.clone();
+
         tokio::spawn(async move {
             while changed.changed().await.is_ok() {
                 let current = warnings_about_data(&state);
                 if current == stored {
                     continue;
                 }
+
                 let written = async {
                     let topic = match &mut topic {
                         Some(topic) => topic,

@@ -6,7 +6,7 @@ use crate::converter::json::read_data;
 use crate::data::{Kind, Schema, SchemaAndValue, SchemaRef, Struct, Value};
 use crate::error::{Error, Result};
 
-/// `name` is that of the outermost struct.
+/// Parses a JSON payload, and infers its schema. `name` becomes the name of the outermost struct.
 pub(super) fn expand(text: &str, name: &str, keeps_nulls: bool) -> Result<SchemaAndValue> {
     let json = read_data(Some(text), None)?.value;
     let schema =
@@ -53,7 +53,7 @@ fn schema_of(json: &Value, name: &str, keeps_nulls: bool) -> Result<Option<Schem
     Ok(Some(schema.optional().into()))
 }
 
-/// The schema that fits the values of both. Bytes stand for null.
+/// Returns a schema that fits the values of both schemas. The type `Bytes` stands for null.
 fn merge(a: SchemaRef, b: SchemaRef) -> Result<SchemaRef> {
     let kind = match (&a.kind, &b.kind) {
         _ if a == b => return Ok(a),
@@ -81,7 +81,7 @@ fn typed(json: Value, schema: &SchemaRef) -> Result<Value> {
         (Value::Int64(number), Kind::Int32) => Value::Int32(number as i32),
         (Value::Int64(number), Kind::Float64) => Value::Float64(number as f64),
         (Value::Array(items), Kind::Array(item)) => {
-            Value::Array(items.into_iter().map(|one| typed(one, item)).collect::<Result<_>>()?)
+            Value::Array(items.into_iter().map(|element| typed(element, item)).collect::<Result<_>>()?)
         }
         (Value::Map(mut members), Kind::Struct(fields)) => {
             let values = fields.iter().map(|(name, schema)| {
@@ -89,7 +89,7 @@ fn typed(json: Value, schema: &SchemaRef) -> Result<Value> {
             });
             Value::Struct(Struct::of(schema.clone(), values.collect::<Result<_>>()?)?)
         }
-        // An empty array, where another item has another type.
+        // An empty array has no type of its own, so it becomes null where a sibling item has another type.
         (Value::Array(_), _) => Value::Null,
         (json, _) => json,
     })

@@ -1,7 +1,9 @@
-//! Reports a copy that keeps the rows of a deleted topic. The new topic of that name has no tombstones for them.
+//! Reports a sink whose copy of a table may keep deleted rows, because the table's topic was deleted and created
+//! again. The new topic has no tombstones for those rows.
 //!
-//! The offset store has the id of the topic that a copy began with. It changes when the offsets are reset, or when a task finds the
-//! destination empty. That task stores the new id before it writes, and the others read it from there.
+//! The offset store has the id of the topic that a copy began with. The stored id changes when the offsets are reset,
+//! or when a task finds the destination empty. That task stores the new id before it writes, and the other tasks read
+//! it from the store.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use std::time::Duration;
 use net::clock::now_ms;
 use tokio::time::Instant;
 
-use super::Core;
+use super::SinkState;
 use super::topic_check::{stored_identity, topic_entry};
 use crate::connector::DestinationContent;
 use crate::error::Result;
@@ -30,17 +32,19 @@ pub(super) struct CopyWatch {
 
 struct Watched {
     identity: TopicIdentity,
-    /// Whether another id is stored. Otherwise none is.
+    /// Whether the offset store has a different id for the topic. If not, it has no id yet.
     is_recreated: bool,
     is_destination_checked: bool,
 }
 
-/// `ottla restore` leaves this entry alone, because a copy does not depend on offsets.
+/// Returns the offset store's key for a topic's id. `ottla restore` leaves this entry alone, because a copy does not
+/// depend on offsets.
 fn key(topic: &str) -> OffsetMap {
     OffsetMap::from_iter([(KEY_FIELD.to_owned(), topic.into())])
 }
 
-/// Returns what a reset leaves of a sink's entry. That of a copy stays without an id, because the rows in its table are still its own.
+/// Returns what a reset of the offsets leaves of a sink's entry. The entry of a copy stays, without an id, because the
+/// rows in the table are still those that the sink wrote.
 pub(crate) fn entry_after_reset(key: &OffsetMap) -> Option<OffsetMap> {
     key.contains_key(KEY_FIELD).then(OffsetMap::new)
 }
@@ -53,28 +57,31 @@ impl CopyWatch {
     }
 }
 
-impl Core {
-    /// Call it before each `put`.
+impl SinkState {
+    /// Compares the ids of the topics with the stored ones, and reports recreated topics. Call this before each `put`.
     pub(super) async fn check_copies(&mut self) -> Result<()> {
         if self.copies.topics.is_empty() {
             return Ok(());
         }
+
         let is_waiting = self.copies.topics.values().any(|watched| watched.is_recreated);
         if self.copies.read_at.is_none_or(|read_at| is_waiting && read_at.elapsed() >= READ_INTERVAL) {
             self.compare_stored_ids().await?;
         }
+
         let contents = self.check_destinations_of_batch().await;
         if !contents.is_empty() {
-            // The rows may be those that another task has just written.
+            // The ids are read again, because the rows may be those that another task has just written.
             self.compare_stored_ids().await?;
         }
         for (topic, content) in contents {
             self.follow_content(&topic, content).await?;
         }
+
         let recreated = self.copies.topics.iter().filter(|(_, watched)| watched.is_recreated);
         self.task
             .setup
-            .flow
+            .health
             .set_recreated_topics(recreated.map(|(topic, _)| topic.clone()).collect(), now_ms());
         Ok(())
     }
@@ -82,6 +89,7 @@ impl Core {
     async fn compare_stored_ids(&mut self) -> Result<()> {
         let stored = self.task.setup.offsets.read(&self.task.setup.id.connector).await?;
         self.copies.read_at = Some(Instant::now());
+
         // A connector of an earlier release has written its rows without storing an id. A reset leaves an entry without one.
         let is_older = self.task.config.created_by() < Release::V1_2;
         let mut unstored = Vec::new();
@@ -98,22 +106,25 @@ impl Core {
                 None => true,
             }
         });
+
         for (topic, identity) in unstored {
             self.store_id(&topic, &identity).await?;
         }
         Ok(())
     }
 
-    /// Only a record tells the destination, because a transform may route it.
+    /// Asks the sink what the destination of each unchecked topic in the batch holds. Only a record identifies its
+    /// destination, because a transform may route it.
     async fn check_destinations_of_batch(&mut self) -> Vec<(String, DestinationContent)> {
         let mut contents = Vec::new();
-        for run in self.batch.chunk_by(|one, other| one.origin.topic == other.origin.topic) {
+        for run in self.batch.chunk_by(|record, next| record.origin.topic == next.origin.topic) {
             let topic = &*run[0].origin.topic;
-            let Some(watched) = self.copies.topics.get_mut(topic).filter(|one| !one.is_destination_checked)
+            let Some(watched) =
+                self.copies.topics.get_mut(topic).filter(|watched| !watched.is_destination_checked)
             else {
                 continue;
             };
-            let content = match self.task.heart.call("put", self.sink.destination_content(&run[0])).await {
+            let content = match self.task.watchdog.call("put", self.sink.destination_content(&run[0])).await {
                 Ok(content) => content,
                 // The `put` will meet the same error, and be retried.
                 Err(error) if error.is_retriable() => break,
@@ -128,6 +139,7 @@ impl Core {
         contents
     }
 
+    /// Decides from a destination's content which topic id to store.
     async fn follow_content(&mut self, topic: &str, content: DestinationContent) -> Result<()> {
         let Some(watched) = self.copies.topics.get_mut(topic) else { return Ok(()) };
         match content {
@@ -144,6 +156,7 @@ impl Core {
             ),
             DestinationContent::RowsOf(_) | DestinationContent::Unknown => {}
         }
+
         let identity = watched.identity.clone();
         self.copies.topics.remove(topic);
         self.store_id(topic, &identity).await

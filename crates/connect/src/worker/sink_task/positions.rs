@@ -3,14 +3,16 @@
 
 use client::{Consumer, ConsumerRecord, ErrorCode, OffsetAndMetadata, TopicPartition};
 
-use super::Core;
+use super::SinkState;
 use crate::consumer_position;
 use crate::error::{Error, Result};
 
-/// The metadata of committed offsets that cover trailing transaction markers. Those of Apache Kafka and earlier releases have none.
+/// The metadata of committed offsets that cover trailing transaction markers. The offsets that Apache Kafka and
+/// earlier releases committed have no metadata.
 const COVERS_MARKERS: &str = "ottla.position";
 
-/// With the leader epoch of the consumer's position, a restarted task notices a log that was truncated and has grown again.
+/// Returns the offset to commit, with its metadata. It has the leader epoch of the consumer's position, so that a
+/// restarted task notices a log that was truncated and has grown again.
 pub(super) fn to_commit(offset: i64, position: Option<&OffsetAndMetadata>) -> OffsetAndMetadata {
     let mut committed = OffsetAndMetadata::new(offset.into());
     if let Some(position) = position.filter(|position| position.offset.0 >= offset) {
@@ -20,17 +22,19 @@ pub(super) fn to_commit(offset: i64, position: Option<&OffsetAndMetadata>) -> Of
     committed
 }
 
-/// Whether a sink's task has committed an offset. Otherwise a user has set it, or another program.
+/// Returns whether a sink's task has committed this offset. Otherwise a user or another program has set it.
 pub(super) fn is_own(committed: &OffsetAndMetadata) -> bool {
     committed.metadata.starts_with(COVERS_MARKERS)
 }
 
 fn first_of_each_partition(records: &[ConsumerRecord]) -> Vec<&ConsumerRecord> {
-    let runs = records.chunk_by(|one, other| one.partition == other.partition && one.topic == other.topic);
+    let runs =
+        records.chunk_by(|record, next| record.partition == next.partition && record.topic == next.topic);
     runs.map(|run| &run[0]).collect()
 }
 
-impl Core {
+impl SinkState {
+    /// Chooses where newly assigned partitions start, unless the user has set a reset policy.
     pub(super) async fn seek_new_partitions(
         &mut self,
         consumer: &mut Consumer,
@@ -39,18 +43,22 @@ impl Core {
         if self.has_reset_policy {
             return Ok(());
         }
+
         let committed = consumer.committed(partitions).await?;
         let new: Vec<_> = partitions
             .iter()
-            .filter(|one| committed.get(*one).is_none_or(Option::is_none))
+            .filter(|partition| committed.get(*partition).is_none_or(Option::is_none))
             .cloned()
             .collect();
         if !new.is_empty() {
             consumer.seek_to_beginning(&new)?;
         }
+
+        // An offset that the task did not commit may point at a transaction marker that has expired.
         let foreign =
             |partition: &TopicPartition| committed.get(partition)?.as_ref().filter(|stored| !is_own(stored));
-        let unmarked: Vec<_> = partitions.iter().filter(|one| foreign(one).is_some()).cloned().collect();
+        let unmarked: Vec<_> =
+            partitions.iter().filter(|partition| foreign(partition).is_some()).cloned().collect();
         if unmarked.is_empty() {
             return Ok(());
         }
@@ -76,7 +84,7 @@ impl Core {
         }
     }
 
-    /// Counts the deleted records that the user's reset policy has skipped before these.
+    /// Reports the deleted records that the user's reset policy has skipped before these records.
     pub(super) async fn report_gaps(&mut self, consumer: &mut Consumer, records: &[ConsumerRecord]) {
         if !self.has_reset_policy {
             return;
@@ -84,7 +92,8 @@ impl Core {
         for first in first_of_each_partition(records) {
             let partition = TopicPartition { topic: first.topic.clone(), partition: first.partition };
             let Some(&next) = self.read.get(&partition).or(self.committed.get(&partition)) else { continue };
-            // One offset may be a transaction marker. Compaction and aborts leave longer gaps, but not before the log's start.
+            // A gap of one offset may be a transaction marker. Compaction and aborts leave longer gaps, but not before
+            // the log's start.
             let is_gap = |end: i64| end > next.saturating_add(1);
             if is_gap(first.offset.0)
                 && let Ok(starts) = consumer.beginning_offsets(std::slice::from_ref(&partition)).await
@@ -99,6 +108,7 @@ impl Core {
         }
     }
 
+    /// Converts the error of a poll, and names its cause if that is a recreated topic or deleted records.
     pub(super) fn explain(&self, consumer: &Consumer, error: client::Error) -> Error {
         match self.check_topics(consumer) {
             Err(recreated) => recreated,

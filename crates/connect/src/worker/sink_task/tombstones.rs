@@ -1,6 +1,7 @@
 //! Warns of a sink that has lagged the topic of a captured table for so long that it may have missed deletes.
 //!
-//! The sign is a gap in the offsets before a record that is older than a tombstone can get. A capture's timestamps are those of writing.
+//! The sign of a missed delete is a gap in the offsets, before a record that is older than the lifetime of a
+//! tombstone. Change data capture gives each record the time of writing as its timestamp.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,23 +10,26 @@ use std::time::{Duration, Instant};
 use client::{Admin, Consumer, ConsumerRecord, OffsetAndMetadata, TopicPartition};
 use net::clock::now_ms;
 
-use super::Core;
+use super::SinkState;
 use crate::worker::topic_configs::TopicConfigs;
 
 const LOOK_UP_INTERVAL: Duration = Duration::from_secs(60);
-/// Ends the metadata of a committed offset, before the time at which the sink began with the partition.
+/// The marker in the metadata of a committed offset that precedes the time at which the sink began with the partition.
 const SINCE: &str = " since=";
 
 #[derive(Default)]
 pub(super) struct TombstoneWatch {
-    /// When the sink began to read a partition from its start, or 0 if that is unknown. It has no rows that older tombstones delete.
+    /// When the sink began to read each partition from its start, or 0 if that is unknown. Tombstones from before that
+    /// time do not matter, because the sink never had their rows.
     began_at_ms: HashMap<TopicPartition, i64>,
-    /// By topic, with the time of the look-up. `None` unless it is the compacted topic of a table.
+    /// The time of the last look-up and the lifetime of tombstones, by topic. The lifetime is `None` unless the topic
+    /// is the compacted topic of a table.
     lifetimes_ms: HashMap<Arc<str>, (Instant, Option<i64>)>,
 }
 
 impl TombstoneWatch {
-    /// Adds what a restarted task needs to an offset that is to be committed.
+    /// Adds the time at which the sink began with the partition to an offset that is to be committed, so that a
+    /// restarted task knows it.
     pub(super) fn mark(
         &self,
         partition: &TopicPartition,
@@ -52,11 +56,18 @@ async fn read_lifetime_ms(topic: &str, consumer: &mut Consumer) -> Option<i64> {
 
 /// Returns the first of a partition's records that follows a gap. `next` is the offset that the sink has asked for.
 fn after_gap(records: &[ConsumerRecord], mut next: i64) -> Option<&ConsumerRecord> {
-    // A delete is an event and a tombstone, whereas one offset may be a transaction marker.
-    records.iter().find(|record| record.offset.0 - std::mem::replace(&mut next, record.offset.0 + 1) > 1)
+    for record in records {
+        // A delete takes two offsets, an event and a tombstone, whereas one offset may be a transaction marker.
+        let missing_offsets = record.offset.0 - next;
+        if missing_offsets > 1 {
+            return Some(record);
+        }
+        next = record.offset.0 + 1;
+    }
+    None
 }
 
-impl Core {
+impl SinkState {
     async fn tombstone_lifetime_ms(&mut self, topic: &Arc<str>, consumer: &mut Consumer) -> Option<i64> {
         let known = self.tombstones.lifetimes_ms.get(topic);
         if let Some((_, lifetime)) = known.filter(|(at, _)| at.elapsed() < LOOK_UP_INTERVAL) {
@@ -68,17 +79,20 @@ impl Core {
         lifetime
     }
 
-    /// It never fails the task, also with `strict=true`.
+    /// Warns if tombstones may have expired before the sink read these records. The warning never fails the task, even
+    /// with `strict=true`.
     pub(super) async fn report_missed_tombstones(
         &mut self,
         consumer: &mut Consumer,
         records: &[ConsumerRecord],
     ) {
-        for run in records.chunk_by(|one, other| one.partition == other.partition && one.topic == other.topic)
-        {
+        for run in records.chunk_by(|record, following| {
+            record.partition == following.partition && record.topic == following.topic
+        }) {
             let Some(lifetime_ms) = self.tombstone_lifetime_ms(&run[0].topic, consumer).await else {
                 continue;
             };
+
             let partition = TopicPartition { topic: run[0].topic.clone(), partition: run[0].partition };
             let positions = [&self.read, &self.taken, &self.committed];
             let next =
@@ -89,6 +103,7 @@ impl Core {
                 None => stored_beginning_ms(consumer, &partition).await.unwrap_or(0),
             };
             self.tombstones.began_at_ms.insert(partition, began_at_ms);
+
             if after_gap(run, next)
                 .is_some_and(|record| now_ms() - record.timestamp.max(began_at_ms) > lifetime_ms)
             {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use client::{Consumer, TopicPartition};
 
-use super::Core;
+use super::SinkState;
 use crate::error::{Error, Result};
 use crate::record::OffsetMap;
 use crate::topic_identity::TopicIdentity;
@@ -30,8 +30,9 @@ fn check_not_restored(entry: Option<OffsetMap>) -> Result<Option<OffsetMap>> {
     Ok(entry)
 }
 
-impl Core {
-    /// Notes the identities of newly assigned topics. For a sink that needs it, they are kept in the offset store.
+impl SinkState {
+    /// Notes the identities of newly assigned topics. For a sink that identifies its output by offsets, the identities
+    /// are kept in the offset store, and a changed identity fails the task.
     pub(super) async fn record_topics(
         &mut self,
         consumer: &Consumer,
@@ -41,12 +42,14 @@ impl Core {
         let (store, connector) = (&self.task.setup.offsets, &self.task.setup.id.connector);
         let stored =
             if self.sink.identifies_output_by_offsets() { Some(store.read(connector).await?) } else { None };
+
         for topic in partitions.iter().map(|partition| &*partition.topic).collect::<BTreeSet<_>>() {
             let identity = TopicIdentity::fetch(consumer.cluster(), topic).await?;
             self.context.set_topic_identity(topic, identity.clone());
             if self.sink.applies_deletes() {
                 self.copies.watch(topic, identity.clone());
             }
+
             let Some(stored) = &stored else { continue };
             let key = OffsetMap::from_iter([("sink_topic".to_owned(), topic.into())]);
             match check_not_restored(stored.get(&key))?.as_ref().and_then(stored_identity) {

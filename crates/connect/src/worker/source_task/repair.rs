@@ -4,8 +4,9 @@
 //! … earlier records │ one record for each row │ a delete event and a tombstone for each other key
 //!                  mark                      sweep
 //! ```
-//! Invariant: no live row is deleted. So the sweep is canceled unless the records after the mark are exactly the snapshot's rows, and
-//! a key is deleted only if it was written with the schema and in the encoding of theirs, or if the table is empty.
+//! Invariant: no live row is deleted. So the sweep is canceled unless the records after the mark are exactly the
+//! snapshot's rows. A key is deleted only if it has the same schema and encoding as the keys of those rows, or if the
+//! table is empty.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,16 +26,18 @@ use crate::error::{Error, Result};
 use crate::transform::{filter_or_router, may_route};
 use crate::worker::client_configs;
 use crate::worker::source_producer::produce_error;
-use crate::worker::task::Wanted;
+use crate::worker::task::TargetState;
 use crate::worker::topic_configs::TopicConfigs;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The keys of one table have one kind. Only text without a schema may seem to have a few.
+/// The most kinds of keys in one snapshot. The keys of one table have one kind, and only text without a schema may
+/// seem to have a few.
 const KEY_KINDS_MAX: usize = 8;
 
 /// The offsets that each partition of a topic holds.
 type Ranges = BTreeMap<TopicPartition, Range<i64>>;
 
+/// The offsets that a topic held when the snapshot of a repair began.
 pub(super) struct Mark {
     topic: Arc<str>,
     ranges: Ranges,
@@ -43,7 +46,7 @@ pub(super) struct Mark {
 /// Why a sweep ends early.
 enum Stop {
     Canceled(String),
-    /// The task is ending. The next one repeats the repair.
+    /// The task is stopping. The next instance of the task repeats the repair.
     Ended,
     Failed(Error),
 }
@@ -57,7 +60,8 @@ impl<E: Into<Error>> From<E> for Stop {
 /// Tells which stale records a sweep may delete.
 struct OwnRecords {
     events: StoredEvents,
-    /// Those of the snapshot's keys. A key of another kind may belong to one of its rows.
+    /// The kinds of the snapshot's keys. A key of another kind is never deleted, because it may belong to one of the
+    /// snapshot's rows.
     key_kinds: Vec<KeyKind>,
 }
 
@@ -84,7 +88,8 @@ impl OwnRecords {
     }
 }
 
-/// Reads the committed records in a range of one partition. It fails if retention deletes one first.
+/// Reads the committed records in a range of one partition. The scan fails if retention deletes a record before it is
+/// read.
 struct Scan<'a> {
     consumer: &'a mut Consumer,
     partition: &'a TopicPartition,
@@ -99,7 +104,7 @@ impl<'a> Scan<'a> {
     }
 
     async fn next(&mut self, source: &Source) -> std::result::Result<Option<Vec<ConsumerRecord>>, Stop> {
-        if source.task.wanted() == Wanted::End {
+        if source.task.wanted() == TargetState::Stop {
             return Err(Stop::Ended);
         }
         if self.consumer.position(self.partition).await?.0 >= self.end {
@@ -107,7 +112,7 @@ impl<'a> Scan<'a> {
         }
         let mut records = self.consumer.poll(POLL_INTERVAL).await?;
         if !records.is_empty() {
-            source.task.setup.flow.advance(now_ms());
+            source.task.setup.health.advance(now_ms());
         }
         records.retain(|record| record.offset.0 < self.end);
         Ok(Some(records))
@@ -116,7 +121,7 @@ impl<'a> Scan<'a> {
 
 impl Source {
     pub(super) async fn repair(&mut self, step: RepairStep) -> Result<()> {
-        self.deliver().await?;
+        self.flush_and_commit().await?;
         match step {
             RepairStep::Probe(topic) => {
                 if self.may_have_sent(&topic).await {
@@ -139,7 +144,7 @@ impl Source {
                         return Err(error.within(format!("cannot repair {}", sweep.topic)));
                     }
                 };
-                self.deliver().await?;
+                self.flush_and_commit().await?;
                 self.context.set_sweep_outcome(outcome);
             }
         }
@@ -162,22 +167,23 @@ impl Source {
         if self.ranges(topic).await?.values().all(|range| range.start == 0) {
             return Ok(false);
         }
-        let admin = client::Admin::of(self.outlet.cluster().clone());
+        let admin = client::Admin::of(self.producer.cluster().clone());
         Ok(TopicConfigs::read(&admin, topic).await.ok().is_none_or(|configs| configs.is_deleting()))
     }
 
     /// Waits until consumers can read all records so far.
-    async fn deliver(&mut self) -> Result<()> {
-        self.outlet.flush().await;
-        self.lost.check()?;
+    async fn flush_and_commit(&mut self) -> Result<()> {
+        self.producer.flush().await;
+        self.send_failures.check()?;
         self.skip_rejected().await?;
         self.commit().await
     }
 
-    /// The ends are high watermarks, because a last stable offset may not yet reflect the task's own commit.
+    /// Returns the offsets that each partition holds, or nothing if the topic does not exist. The ends are high
+    /// watermarks, because a last stable offset may not yet reflect the task's own commit.
     async fn ranges(&self, topic: &Arc<str>) -> Result<Ranges> {
-        self.outlet.cluster().refresh().await?;
-        let described = client::Admin::of(self.outlet.cluster().clone())
+        self.producer.cluster().refresh().await?;
+        let described = client::Admin::of(self.producer.cluster().clone())
             .describe_topics(std::slice::from_ref(topic))
             .await?;
         let count = match described.into_iter().next() {
@@ -187,11 +193,15 @@ impl Source {
             }
             _ => return Ok(Ranges::new()),
         };
+
         let partitions = Vec::from_iter((0..count).map(|index| TopicPartition::new(topic.clone(), index)));
         let consumer = self.consumer(IsolationLevel::ReadUncommitted).await?;
         let starts = consumer.beginning_offsets(&partitions).await?;
         let ends = consumer.end_offsets(&partitions).await?;
-        Ok(partitions.iter().map(|one| (one.clone(), starts[one].0..ends[one].0)).collect())
+        Ok(partitions
+            .iter()
+            .map(|partition| (partition.clone(), starts[partition].0..ends[partition].0))
+            .collect())
     }
 
     async fn consumer(&self, isolation_level: IsolationLevel) -> Result<Consumer> {
@@ -205,7 +215,7 @@ impl Source {
         Ok(options.build().await?)
     }
 
-    /// Fails unless the topic has every row of the table, and nothing else.
+    /// Cancels a sweep unless the topic can be trusted to have every row of the table, and nothing else.
     fn check_sweep(&self, sweep: &Sweep) -> std::result::Result<(), Stop> {
         let setup = &self.task.setup;
         let cancel = |reason: &str| Err(Stop::Canceled(reason.to_owned()));
@@ -221,22 +231,24 @@ impl Source {
         Ok(())
     }
 
-    /// Returns the number of keys that it has deleted.
+    /// Deletes the keys that the snapshot lacks, and returns their number.
     async fn sweep(&mut self, sweep: &Sweep, mark: &Ranges) -> std::result::Result<u64, Stop> {
         self.check_sweep(sweep)?;
         let mut own = OwnRecords { events: StoredEvents::of(&self.task)?, key_kinds: Vec::new() };
         let now = self.ranges(&sweep.topic).await?;
         let mut consumer = self.consumer(IsolationLevel::ReadCommitted).await?;
         consumer.cluster().refresh().await?;
-        if consumer.cluster().metadata().cluster_id != self.outlet.cluster().metadata().cluster_id {
+        if consumer.cluster().metadata().cluster_id != self.producer.cluster().metadata().cluster_id {
             return Err(Stop::Canceled(
                 "its consumer.override settings name another cluster than its producer's".to_owned(),
             ));
         }
+
         let mark_of = |partition: &TopicPartition| mark.get(partition).map_or(0, |range| range.end);
         let mut keys = StaleKeys::new(KEYS_MAX);
         let mut deleted = 0;
         while keys.begin_pass() {
+            // The records after the mark are the snapshot, so their keys are live.
             let mut rows = 0;
             for (partition, range) in &now {
                 let mut scan = Scan::open(&mut consumer, partition, mark_of(partition)..range.end)?;
@@ -253,6 +265,8 @@ impl Source {
                     sweep.rows
                 )));
             }
+
+            // Any other key is stale, unless its last record before the mark is a tombstone.
             for (partition, range) in &now {
                 let end = mark_of(partition).min(range.end);
                 let mut scan = Scan::open(&mut consumer, partition, range.start..end)?;
@@ -297,19 +311,22 @@ impl Source {
                 }
                 deleted += 1;
             }
-            if self.outlet.is_transactional() {
-                self.deliver().await?;
+
+            if self.producer.is_transactional() {
+                self.flush_and_commit().await?;
             }
         }
         Ok(deleted)
     }
 
     async fn send_stored(&mut self, record: Record) -> Result<()> {
-        let lost = self.lost.clone();
-        self.uncharged +=
-            client::producer::checked_size(&record, self.producer.max_request_size).map_err(produce_error)?;
-        self.outlet
-            .send_then(record, false, move |delivered| drop(delivered.map_err(|error| lost.tell(error))))
+        let send_failures = self.send_failures.clone();
+        self.uncharged += client::producer::checked_size(&record, self.producer_options.max_request_size)
+            .map_err(produce_error)?;
+        self.producer
+            .send_then(record, false, move |delivered| {
+                drop(delivered.map_err(|error| send_failures.record_failure(error)))
+            })
             .await
     }
 }

@@ -1,33 +1,36 @@
-//! Finds the keys of a topic whose last record lies before a mark, in passes that each hold a bounded share of them. Pure.
+//! Finds the keys of a topic whose last record lies before a mark. The search takes several passes if the keys do not
+//! fit into memory at once. This module does no I/O.
 //!
-//! Invariant: a key with a record after the mark, in any partition, is never stale. Equal hashes can only spare a key.
+//! Invariant: a key with a record after the mark, in any partition, is never stale. A hash collision can only keep a
+//! stale key, and never delete a live one.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
-/// A set of this many has 8 Mi slots. A stale key takes twice the space, and counts twice. Both tables together stay below 200 MiB, also
-/// while one grows.
+/// The most keys in one pass. A hash set of this many has 8 Mi slots. A stale key takes twice the space, and counts
+/// twice. Both tables together stay below 200 MiB, also while one grows.
 pub(super) const KEYS_MAX: usize = 7_000_000;
 
-/// The keys whose hashes have these lowest bits.
+/// The keys of one pass: those whose hashes have these lowest bits.
 #[derive(Clone, Copy, Default)]
-struct Share {
+struct HashSlice {
     mask: u64,
     bits: u64,
 }
 
-impl Share {
+impl HashSlice {
     fn has(self, hash: u64) -> bool {
         hash & self.mask == self.bits
     }
 }
 
-/// Each pass takes the records after the mark, and then those before it, partition by partition.
+/// The search for stale keys. Each pass takes the records after the mark, and then those before it, partition by
+/// partition.
 pub(super) struct StaleKeys {
     hasher: RandomState,
     keys_max: usize,
-    share: Share,
-    later_shares: Vec<Share>,
+    slice: HashSlice,
+    later_slices: Vec<HashSlice>,
     live: HashSet<u64>,
     /// The offset of each key's last record in the current partition, unless that is a tombstone.
     stale: HashMap<u64, i64>,
@@ -38,22 +41,24 @@ impl StaleKeys {
         Self {
             hasher: RandomState::new(),
             keys_max,
-            share: Share::default(),
-            later_shares: vec![Share::default()],
+            slice: HashSlice::default(),
+            later_slices: vec![HashSlice::default()],
             live: HashSet::new(),
             stale: HashMap::new(),
         }
     }
 
-    /// Returns false if all keys have had their pass.
+    /// Begins the next pass. Returns false if all keys have had their pass.
     pub(super) fn begin_pass(&mut self) -> bool {
         self.live = HashSet::new();
-        self.later_shares.pop().map(|share| self.share = share).is_some()
+        let Some(slice) = self.later_slices.pop() else { return false };
+        self.slice = slice;
+        true
     }
 
     pub(super) fn add_after_mark(&mut self, key: &[u8]) {
         let hash = self.hasher.hash_one(key);
-        if self.share.has(hash) {
+        if self.slice.has(hash) {
             self.live.insert(hash);
             self.limit();
         }
@@ -63,7 +68,7 @@ impl StaleKeys {
         let hash = self.hasher.hash_one(key);
         if is_tombstone {
             self.stale.remove(&hash);
-        } else if self.share.has(hash) && !self.live.contains(&hash) {
+        } else if self.slice.has(hash) && !self.live.contains(&hash) {
             self.stale.insert(hash, offset);
             self.limit();
         }
@@ -81,14 +86,16 @@ impl StaleKeys {
         if self.live.len() + 2 * self.stale.len() <= self.keys_max {
             return;
         }
-        let bit = self.share.mask + 1;
-        self.share.mask |= bit;
-        self.later_shares.push(Share { bits: self.share.bits | bit, ..self.share });
-        // `retain` would leave tombstones in the tables, which then grow.
-        let share = self.share;
-        self.live = std::mem::take(&mut self.live).into_iter().filter(|hash| share.has(*hash)).collect();
+
+        let bit = self.slice.mask + 1;
+        self.slice.mask |= bit;
+        self.later_slices.push(HashSlice { bits: self.slice.bits | bit, ..self.slice });
+
+        // The tables are rebuilt, because `retain` would leave deleted slots in them, which make them grow.
+        let slice = self.slice;
+        self.live = std::mem::take(&mut self.live).into_iter().filter(|hash| slice.has(*hash)).collect();
         self.stale =
-            std::mem::take(&mut self.stale).into_iter().filter(|(hash, _)| share.has(*hash)).collect();
+            std::mem::take(&mut self.stale).into_iter().filter(|(hash, _)| slice.has(*hash)).collect();
     }
 }
 

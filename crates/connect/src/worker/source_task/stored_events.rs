@@ -74,16 +74,16 @@ fn schema_and_payload(text: &str) -> Option<(&str, &str)> {
 pub(super) enum Stored {
     /// A change event with a row. This is the value of the row's delete event.
     Event(Bytes),
-    /// A delete event, to which no tombstone has followed.
+    /// A delete event that no tombstone has followed.
     Delete,
-    /// What a transform has made of an event. Only a tombstone deletes it.
+    /// What a transform has made of an event. Only a tombstone deletes such a row.
     Row,
-    /// The connector has not written it.
+    /// A record that the connector has not written.
     Foreign,
 }
 
 pub(super) struct StoredEvents {
-    /// That of the value converter, if it has one.
+    /// The client of the value converter's schema registry, if that converter uses one.
     registry: Option<RegistryClient>,
     has_value_headers: bool,
     has_transforms: bool,
@@ -141,7 +141,8 @@ pub(super) fn schema_header(record: &ConsumerRecord, event: Option<&Bytes>) -> S
     header
 }
 
-/// Returns a field of a delete event that does not come from the stored one.
+/// Returns the value of a time field of a delete event, which does not come from the stored event. Returns `None` for
+/// other fields.
 fn time_field(name: &str, now_ms: i64) -> Option<i64> {
     match name {
         "ts_ms" => Some(now_ms),
@@ -151,6 +152,7 @@ fn time_field(name: &str, now_ms: i64) -> Option<i64> {
     }
 }
 
+/// Classifies a stored JSON value, and makes the delete event if it is a change event with a row.
 fn read_json(text: &str, now_ms: i64) -> Stored {
     let (schema, payload) = schema_and_payload(text).unzip();
     let Ok(parts) = members(payload.unwrap_or(text)) else { return Stored::Row };
@@ -159,6 +161,7 @@ fn read_json(text: &str, now_ms: i64) -> Stored {
     if row == "null" {
         return Stored::Delete;
     }
+
     let mut event = String::new();
     for (name, stored) in &parts {
         event.push(if event.is_empty() { '{' } else { ',' });
@@ -173,19 +176,22 @@ fn read_json(text: &str, now_ms: i64) -> Stored {
         }
     }
     event.push('}');
+
     if let Some(schema) = schema {
         event = format!(r#"{{"schema":{schema},"payload":{event}}}"#);
     }
     Stored::Event(event.into())
 }
 
-/// The delete event has the stored event's schema id, so nothing is registered.
+/// Like [`read_json`], for a value with a schema registry's id. The delete event has the stored event's schema id, so
+/// nothing is registered.
 fn read_registered(registry: &RegistryClient, value: &Bytes, now_ms: i64) -> Result<Stored> {
     let written = match Written::look_up(registry, value, None) {
         Ok(written) => written,
         Err(error @ formats::Error::Unavailable(_)) => return Err(Error::retriable(error.to_string())),
         Err(_) => return Ok(Stored::Foreign),
     };
+
     let codec = &written.schema.codec;
     if written.schema.definition.kind == formats::Kind::Json {
         let Ok(text) = std::str::from_utf8(&written.payload) else { return Ok(Stored::Foreign) };
@@ -194,6 +200,7 @@ fn read_registered(registry: &RegistryClient, value: &Bytes, now_ms: i64) -> Res
             other => other,
         });
     }
+
     let Ok((event, kind)) = codec.read_record(written.payload.clone()) else { return Ok(Stored::Foreign) };
     let (Value::Struct(values), SqlType::Struct(fields)) = (&event, &kind) else { return Ok(Stored::Row) };
     let field = |wanted: &str| values.get(fields.iter().position(|field| field.name == wanted)?);
@@ -201,6 +208,7 @@ fn read_registered(registry: &RegistryClient, value: &Bytes, now_ms: i64) -> Res
     if row.is_null() {
         return Ok(Stored::Delete);
     }
+
     let deleted = fields.iter().zip(values.iter()).map(|(field, stored)| match &*field.name {
         "before" => row.clone(),
         "after" | "transaction" => Value::Null,

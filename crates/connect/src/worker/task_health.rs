@@ -1,7 +1,8 @@
-//! Whether a task's data flows, and if not, why. The task reports here, and the herder reads from another thread, so a task
-//! that hangs is noticed too.
+//! A task's health: whether its data flows, and if not, why. The task reports here, and the herder reads from another
+//! thread, so a task that hangs is noticed too.
 //!
-//! A task owes a sign of progress all the time. An idle one gives it with each empty turn of its loop.
+//! A task must report progress regularly, or it counts as stalled. An idle task reports progress with each empty turn
+//! of its loop.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -10,40 +11,46 @@ use std::sync::Arc;
 use base::sync::Mutex;
 use reports::findings::{Code, Finding, Kind, PATIENCE_MS, Progress, Skips, Subject};
 
-use super::isolation_and_deadline::Heart;
+use super::isolation_and_deadline::WatchdogState;
 use crate::error::Error;
 use crate::warnings::{InputProblem, Warning};
 
-/// A restarted task that has nothing to commit counts as repaired once it has run for so long.
+/// A restarted task that has nothing to commit counts as recovered once it has run for this long.
 const PROBATION_MS: i64 = 30_000;
-/// A new topic takes a moment to appear in the metadata.
+/// How long a sink's topic must be missing before that is reported, because a new topic takes a moment to appear in
+/// the metadata.
 const MISSING_TOPIC_MS: i64 = 30_000;
 
-/// It outlasts a failure and the automatic restart after it. Clones share it.
+/// The health of one task or connector. The state outlasts a failure and the automatic restart after it, and clones
+/// share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Flow(Arc<Mutex<State>>);
+pub(crate) struct TaskHealth(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
     progress: Progress,
     /// The last error since the last progress.
     obstacle: Option<String>,
-    /// The error of a skipped record. It is the first since the last look, so that not each is formatted.
+    /// The error of the first record that was skipped since the findings were last read. Later errors are only
+    /// counted, because formatting each one would be slow.
     rejection: Option<String>,
+    /// Whether the findings have been read since `rejection` was set, so that the next error replaces it.
     wants_rejection: bool,
+    /// The number of records that were skipped.
     rejected: u64,
     inputs: BTreeMap<InputProblem, InputReport>,
     skips: Skips,
     notices: Skips,
     /// The warnings about data that the task had before its worker restarted, or on another worker.
     inherited: Vec<Finding>,
+    /// Limits for how long the `inherited` warnings are shown.
     inherited_period: Skips,
     failure: Option<Failure>,
     missing_topic: Option<(i64, MissingTopic)>,
-    /// The topics that were created again under a sink's copy, and since when.
+    /// Since when, and which, topics were deleted and created again while the sink keeps a copy of their tables.
     recreated_topics: Option<(i64, Vec<String>)>,
     is_paused: bool,
-    heart: Option<Arc<Heart>>,
+    watchdog: Option<Arc<WatchdogState>>,
 }
 
 #[derive(Debug)]
@@ -56,7 +63,7 @@ struct InputReport {
 
 #[derive(Debug)]
 struct Failure {
-    /// Of the first of the failures from which it has not recovered.
+    /// The time of the first failure since the task last recovered.
     since_ms: i64,
     error: Error,
     restart: Restart,
@@ -76,7 +83,8 @@ pub(super) struct MissingTopic {
     pub(super) was_read: bool,
 }
 
-impl Flow {
+impl TaskHealth {
+    /// Records that the task has been started or restarted.
     pub(crate) fn start(&self, now_ms: i64) {
         let mut state = self.0.lock();
         state.progress.advance(now_ms);
@@ -87,8 +95,8 @@ impl Flow {
         }
     }
 
-    pub(super) fn attach(&self, heart: Arc<Heart>) {
-        self.0.lock().heart = Some(heart);
+    pub(super) fn attach(&self, watchdog: Arc<WatchdogState>) {
+        self.0.lock().watchdog = Some(watchdog);
     }
 
     pub(super) fn set_paused(&self, is_paused: bool, now_ms: i64) {
@@ -98,7 +106,7 @@ impl Flow {
         }
     }
 
-    /// Records that the task had nothing to do at this time, or did it.
+    /// Records progress: at this time, the task had either done its work or had nothing to do.
     pub(super) fn advance(&self, at_ms: i64) {
         let mut state = self.0.lock();
         state.progress.advance(at_ms);
@@ -113,15 +121,17 @@ impl Flow {
         self.0.lock().failure = None;
     }
 
-    /// Records why it makes no progress.
+    /// Records why the task makes no progress.
     pub(super) fn block(&self, cause: impl Display) {
         self.0.lock().obstacle = Some(cause.to_string());
     }
 
+    /// Records that a record was written or filtered, which ends a run of skipped records.
     pub(super) fn accept(&self) {
         self.0.lock().progress.accept();
     }
 
+    /// Records that a bad record was skipped.
     pub(crate) fn reject(&self, error: impl Display, now_ms: i64) {
         let mut state = self.0.lock();
         state.progress.reject(1, now_ms);
@@ -131,7 +141,7 @@ impl Flow {
         }
     }
 
-    /// Returns the number of all calls of [`Self::reject`].
+    /// Returns how often [`Self::reject`] has been called.
     pub(super) fn rejected(&self) -> u64 {
         self.0.lock().rejected
     }
@@ -174,20 +184,23 @@ impl Flow {
         state.failure = Some(Failure { since_ms, error, restart });
     }
 
-    /// Takes over the warnings about data among the findings of the task's last status. They last for another hour.
+    /// Takes over the warnings about data among the findings of the task's last status. These warnings last for
+    /// another hour.
     pub(crate) fn inherit(&self, mut findings: Vec<Finding>) {
         findings.retain(is_about_data);
         self.0.lock().inherited = findings;
     }
 
-    /// Returns the finding about a failure from which it has not recovered. `redact` is as for [`Self::findings`].
+    /// Returns the finding about a failure from which the task has not recovered. `redact` is as for
+    /// [`Self::findings`].
     pub(crate) fn failure(&self, connector: &str, redact: &dyn Fn(&str) -> String) -> Option<Finding> {
         self.0.lock().failed(&|code, cause| {
             Finding::new(Subject::new(Kind::Connector, connector), code, redact(cause))
         })
     }
 
-    /// Returns at most one problem besides diverged tables, and the warnings. `redact` removes secrets, which must happen before a cause is shortened.
+    /// Returns the task's findings: at most one problem besides diverged tables, and the warnings. `redact` removes
+    /// secrets, which must happen before a cause is shortened.
     pub(crate) fn findings(
         &self,
         connector: &str,
@@ -202,6 +215,9 @@ impl Flow {
         if state.is_paused {
             return Vec::new();
         }
+
+        // Only the most fundamental problem is shown: a failure, then a stall, then rejected records, and then a
+        // missing input.
         let problem = state.failed(&new).or_else(|| state.stalled(&new, now_ms));
         let mut all = Vec::from_iter(problem.or_else(|| state.rejecting(&new, now_ms)));
         if all.is_empty() {
@@ -210,11 +226,14 @@ impl Flow {
             all.extend(inputs.filter(|finding| finding.code == Code::TableDiverged));
             all.extend(state.diverged_copy(&new));
         }
+
+        // The warning about skipped records would repeat the problem of a task that rejects all records.
         let skipped = state.skipped(&new, warnings, now_ms);
         if all.iter().all(|finding| finding.code != Code::ConnectorRejecting) {
             all.extend(skipped);
         }
-        all.extend(state.noticed(&new, warnings, now_ms));
+        all.extend(state.notice_finding(&new, warnings, now_ms));
+
         if state.inherited_period.observe(1, now_ms).is_some() {
             let own = Vec::from_iter(all.iter().map(|finding| finding.code));
             all.extend(state.inherited.iter().filter(|finding| !own.contains(&finding.code)).cloned());
@@ -243,6 +262,7 @@ impl State {
                 format!("It restarts by itself, or at once with {restart}.")
             }
         };
+
         if failure.error.needs_reset() {
             let name = finding.subject.quoted_name();
             let remedy = format!(
@@ -257,7 +277,7 @@ impl State {
 
     fn stalled(&self, new: NewFinding<'_>, now_ms: i64) -> Option<Finding> {
         let since_ms = self.progress.stalled_since(now_ms)?;
-        let call = self.heart.as_ref().and_then(|heart| heart.pending_call());
+        let call = self.watchdog.as_ref().and_then(|watchdog| watchdog.pending_call());
         let cause = match (&self.obstacle, call) {
             (Some(obstacle), _) => obstacle.clone(),
             (None, Some("poll" | "commit")) => "the system that it reads from does not respond".to_owned(),
@@ -315,7 +335,7 @@ impl State {
         Some(finding.since(*since_ms)).filter(|finding| finding.has_lasted(MISSING_TOPIC_MS, now_ms))
     }
 
-    fn noticed(&mut self, new: NewFinding<'_>, warnings: &[Warning], now_ms: i64) -> Option<Finding> {
+    fn notice_finding(&mut self, new: NewFinding<'_>, warnings: &[Warning], now_ms: i64) -> Option<Finding> {
         let notices = || warnings.iter().filter(|warning| !warning.lossy);
         let since_ms = self.notices.observe(notices().map(|warning| warning.count).sum(), now_ms)?;
         let messages = Vec::from_iter(notices().map(|warning| warning.message.as_str()));
@@ -343,76 +363,77 @@ impl State {
 mod tests {
     use super::*;
 
-    fn shown(flow: &Flow, seconds: i64) -> String {
-        let findings = flow.findings("out", &[], &|text| text.replace("hunter2", "*"), seconds * 1000);
-        let line =
-            |one: &Finding| format!("{} {} {}", one.code.name(), one.since_ms.unwrap() / 1000, one.cause);
+    fn shown(health: &TaskHealth, seconds: i64) -> String {
+        let findings = health.findings("out", &[], &|text| text.replace("hunter2", "*"), seconds * 1000);
+        let line = |finding: &Finding| {
+            format!("{} {} {}", finding.code.name(), finding.since_ms.unwrap() / 1000, finding.cause)
+        };
         Vec::from_iter(findings.iter().map(line)).join("\n")
     }
 
     #[test]
     fn an_obstacle_is_a_problem_after_a_minute_unless_the_task_is_paused() {
-        let flow = Flow::default();
-        flow.start(0);
-        flow.advance(10_000);
-        flow.block("500 from hunter2");
-        assert_eq!(shown(&flow, 69), "");
-        assert_eq!(shown(&flow, 70), "connector_stalled 10 it makes no progress: 500 from *");
-        flow.set_paused(true, 80_000);
-        assert_eq!(shown(&flow, 900), "");
-        flow.set_paused(false, 900_000);
-        assert_eq!(shown(&flow, 959), "");
+        let health = TaskHealth::default();
+        health.start(0);
+        health.advance(10_000);
+        health.block("500 from hunter2");
+        assert_eq!(shown(&health, 69), "");
+        assert_eq!(shown(&health, 70), "connector_stalled 10 it makes no progress: 500 from *");
+        health.set_paused(true, 80_000);
+        assert_eq!(shown(&health, 900), "");
+        health.set_paused(false, 900_000);
+        assert_eq!(shown(&health, 959), "");
     }
 
     #[test]
     fn a_task_that_fails_after_each_restart_never_looks_healthy() {
-        let flow = Flow::default();
-        flow.fail(Error::fatal("first"), Some(5000), 0);
-        flow.start(5000);
-        flow.advance(6000);
-        assert_eq!(shown(&flow, 6), "connector_failed 0 first");
-        flow.fail(Error::fatal("second"), Some(17_000), 7000);
-        assert_eq!(shown(&flow, 8), "connector_failed 0 second");
-        flow.start(17_000);
-        flow.advance(17_000 + PROBATION_MS);
-        assert_eq!(shown(&flow, 48), "");
-        flow.fail(Error::fatal("third"), None, 50_000);
-        flow.start(51_000);
-        flow.commit();
-        assert_eq!(shown(&flow, 52), "");
+        let health = TaskHealth::default();
+        health.fail(Error::fatal("first"), Some(5000), 0);
+        health.start(5000);
+        health.advance(6000);
+        assert_eq!(shown(&health, 6), "connector_failed 0 first");
+        health.fail(Error::fatal("second"), Some(17_000), 7000);
+        assert_eq!(shown(&health, 8), "connector_failed 0 second");
+        health.start(17_000);
+        health.advance(17_000 + PROBATION_MS);
+        assert_eq!(shown(&health, 48), "");
+        health.fail(Error::fatal("third"), None, 50_000);
+        health.start(51_000);
+        health.commit();
+        assert_eq!(shown(&health, 52), "");
     }
 
     #[test]
     fn only_warnings_about_data_are_inherited_and_only_for_an_hour() {
         let stored = [Code::ConnectorFailed, Code::RecordsSkipped]
             .map(|code| Finding::new(Subject::new(Kind::Connector, "in"), code, "earlier").since(0));
-        let flow = Flow::default();
-        flow.inherit(stored.into());
-        assert_eq!(shown(&flow, 100), "records_skipped 0 earlier");
-        assert_eq!(shown(&flow, 3699), "records_skipped 0 earlier");
-        assert_eq!(shown(&flow, 3700), "");
+        let health = TaskHealth::default();
+        health.inherit(stored.into());
+        assert_eq!(shown(&health, 100), "records_skipped 0 earlier");
+        assert_eq!(shown(&health, 3699), "records_skipped 0 earlier");
+        assert_eq!(shown(&health, 3700), "");
     }
 
     #[test]
     fn the_remedy_is_that_of_the_error() {
-        let flow = Flow::default();
-        flow.fail(Error::fatal("refused").with_remedy("Relax it.").within("t-0"), Some(5000), 0);
-        let remedy = flow.failure("in", &str::to_owned).unwrap().remedy;
+        let health = TaskHealth::default();
+        health.fail(Error::fatal("refused").with_remedy("Relax it.").within("t-0"), Some(5000), 0);
+        let remedy = health.failure("in", &str::to_owned).unwrap().remedy;
         assert_eq!(remedy, "Relax it. It restarts by itself, or at once with `ottla connector restart in`.");
     }
 
     #[test]
     fn input_that_cannot_be_read_is_a_problem_although_polls_succeed() {
-        let flow = Flow::default();
-        flow.set_input_problem(InputProblem::Unreadable, Some("a is down".into()), 0);
-        flow.set_input_problem(InputProblem::Unreadable, Some("a is still down".into()), 30_000);
-        flow.advance(59_000);
-        assert_eq!(shown(&flow, 59), "");
-        assert_eq!(shown(&flow, 60), "connector_incomplete 0 a is still down");
-        flow.set_input_problem(InputProblem::Unreadable, None, 61_000);
-        assert_eq!(shown(&flow, 61), "");
-        flow.set_input_problem(InputProblem::Missing, Some("b is gone".into()), 62_000);
-        assert_eq!(shown(&flow, 62), "connector_incomplete 62 b is gone");
+        let health = TaskHealth::default();
+        health.set_input_problem(InputProblem::Unreadable, Some("a is down".into()), 0);
+        health.set_input_problem(InputProblem::Unreadable, Some("a is still down".into()), 30_000);
+        health.advance(59_000);
+        assert_eq!(shown(&health, 59), "");
+        assert_eq!(shown(&health, 60), "connector_incomplete 0 a is still down");
+        health.set_input_problem(InputProblem::Unreadable, None, 61_000);
+        assert_eq!(shown(&health, 61), "");
+        health.set_input_problem(InputProblem::Missing, Some("b is gone".into()), 62_000);
+        assert_eq!(shown(&health, 62), "connector_incomplete 62 b is gone");
     }
 
     #[test]
@@ -420,8 +441,10 @@ mod tests {
         let warnings = crate::Warnings::default();
         warnings.count_restart();
         let causes = || {
-            let findings = warnings.flow.findings("in", &warnings.about_data(), &str::to_owned, 0);
-            Vec::from_iter(findings.iter().map(|one| format!("{} {}", one.code.name(), one.cause)))
+            let findings = warnings.health.findings("in", &warnings.about_data(), &str::to_owned, 0);
+            Vec::from_iter(
+                findings.iter().map(|finding| format!("{} {}", finding.code.name(), finding.cause)),
+            )
         };
         assert_eq!(causes(), [""; 0]);
         warnings.warn("t.amount", "it was renamed");
@@ -437,11 +460,14 @@ mod tests {
 
     #[test]
     fn skipping_every_record_is_no_progress() {
-        let flow = Flow::default();
-        flow.reject("not JSON", 0);
-        flow.advance(60_000);
-        assert_eq!(shown(&flow, 60), "connector_rejecting 0 it skips all its records, 1 in a row: not JSON");
-        flow.accept();
-        assert_eq!(shown(&flow, 61), "");
+        let health = TaskHealth::default();
+        health.reject("not JSON", 0);
+        health.advance(60_000);
+        assert_eq!(
+            shown(&health, 60),
+            "connector_rejecting 0 it skips all its records, 1 in a row: not JSON"
+        );
+        health.accept();
+        assert_eq!(shown(&health, 61), "");
     }
 }
