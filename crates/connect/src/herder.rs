@@ -152,12 +152,8 @@ pub(crate) type Forwarded = std::pin::Pin<Box<dyn Future<Output = Result<()>> + 
 
 impl Herder {
     /// Starts the herder and its reconciler. `forward` sends internal requests to a remote leader.
-    pub(crate) fn start(parts: HerderParts, forward: Forward) -> (Self, Running) {
-        Self::start_with(parts, forward, Access::default())
-    }
-
-    /// Like [`Self::start`]. The users and ACLs of `access` apply to the owners of connectors.
-    pub(crate) fn start_with(parts: HerderParts, forward: Forward, access: Access) -> (Self, Running) {
+    /// The users and ACLs of `access` apply to the owners of connectors.
+    pub(crate) fn start(parts: HerderParts, forward: Forward, access: Access) -> (Self, Running) {
         crate::path_policy::configure(parts.worker.values());
         let (messages, queue) = mpsc::unbounded_channel();
         let worker = Arc::new(parts.worker);
@@ -191,11 +187,6 @@ impl Herder {
             }
         });
         (herder, Running { end, task })
-    }
-
-    /// Returns the worker's REST address, `host:port`.
-    pub(crate) fn worker_id(&self) -> &str {
-        &self.shared.worker_id
     }
 
     pub(crate) fn lease(&self) -> &Lease {

@@ -11,19 +11,16 @@ mod requester;
 mod responses;
 mod security;
 
-use std::io;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::middleware;
 use axum::routing::{delete, get, patch, post, put};
 use http_server::{Access, budget_json_body, ignore_trailing_slash};
-use tokio::net::TcpListener;
 
 use crate::herder::Herder;
 
-pub(crate) use forward::forward;
-pub(crate) use forward::{address_of, forward_by};
+pub(crate) use forward::{address_of, forwarder};
 pub use loggers::Levels;
 pub use security::access_settings;
 pub(crate) use security::{is_access_setting, is_signed};
@@ -40,15 +37,6 @@ pub(crate) struct Service {
     pub(crate) cluster_id: String,
     /// The process's log levels.
     pub(crate) levels: Arc<dyn Levels>,
-}
-
-/// Serves the API until the process ends.
-///
-/// # Errors
-/// Invalid access settings, or an I/O error of the listener.
-pub(crate) async fn serve(listener: TcpListener, service: Service) -> io::Result<()> {
-    let access = load_access(service.herder.worker()).map_err(io::Error::other)?;
-    http_server::serve(listener, router(service), access.open_to_all(is_signed)).await
 }
 
 pub(crate) fn load_access(worker: &crate::worker::WorkerConfig) -> crate::Result<Access> {

@@ -21,7 +21,7 @@ use crate::herder::{AssignedWork, Assignment, HerderParts, Running};
 pub use crate::herder::{Herder, Refusal};
 use crate::plugin::Plugin;
 pub use crate::rest::Levels;
-use crate::rest::{self, Service, forward_by};
+use crate::rest::{self, Service, forwarder};
 use crate::store::{Configs, FileLog, Log, MemoryLog, Offsets, Statuses, Target};
 use crate::worker::{WorkerConfig, admin_options};
 
@@ -158,7 +158,7 @@ pub(crate) fn run(
     let (address, scheme) = (listener.local_addr().expect("it listens"), access.scheme());
     let keys = parts.configs.watch();
     let key = move || keys.borrow().session_key.as_ref().map(|key| key.key.clone());
-    let (herder, running) = Herder::start_with(parts, forward_by(access.clone(), key), access.clone());
+    let (herder, running) = Herder::start(parts, forwarder(access.clone(), key), access.clone());
 
     let service = Service { herder: herder.clone(), cluster_id, levels };
     let rest = tokio::spawn(http_server::serve(

@@ -208,14 +208,6 @@ impl Herder {
     /// 404 for an unknown connector; 400 if the resulting configuration is invalid.
     pub(crate) async fn patch_config(
         &self,
-        name: &str,
-        patch: BTreeMap<String, Option<String>>,
-    ) -> Result<Json> {
-        self.patch_config_as(None, name, patch).await
-    }
-
-    pub(crate) async fn patch_config_as(
-        &self,
         owner: Option<&Owner>,
         name: &str,
         patch: BTreeMap<String, Option<String>>,
@@ -358,15 +350,11 @@ impl Herder {
     }
 
     /// Restarts a task if it runs on this worker. Otherwise returns the address of its worker.
+    /// `done` is signaled when the task's previous instance has stopped.
     ///
     /// # Errors
     /// 404 for an unknown connector or task.
-    pub(crate) fn restart_task(&self, id: &TaskId) -> Result<Option<String>> {
-        self.restart_task_then(id, oneshot::channel().0)
-    }
-
-    /// Like [`Self::restart_task`], and signals `done` when the task's previous instance has stopped.
-    pub(crate) fn restart_task_then(&self, id: &TaskId, done: oneshot::Sender<()>) -> Result<Option<String>> {
+    pub(crate) fn restart_task(&self, id: &TaskId, done: oneshot::Sender<()>) -> Result<Option<String>> {
         let now = self.now();
         if !now.connectors.contains_key(&id.connector) {
             return Err(Refusal::new(404, format!("Unknown connector: {}", id.connector)));

@@ -59,8 +59,11 @@ async fn a_standalone_worker_remembers_which_connectors_it_created() {
     commit("old").await;
     for _start in 0..2 {
         let leader = |_, _, _| -> Forwarded { Box::pin(async { Ok(()) }) };
-        let (herder, running) =
-            Herder::start(HerderParts { offsets: offsets.clone(), ..parts() }, Arc::new(leader));
+        let (herder, running) = Herder::start(
+            HerderParts { offsets: offsets.clone(), ..parts() },
+            Arc::new(leader),
+            Access::default(),
+        );
         for (name, release) in [("old", Release::V1_0), ("new", Release::CURRENT)] {
             herder.create(name, properties(&[("connector.class", "OneTask")]), None).await.unwrap();
             commit(name).await;
@@ -78,7 +81,7 @@ async fn a_connector_without_its_tasks_says_why() {
             IS_REACHABLE.load(Ordering::Relaxed).then_some(()).ok_or(Error::retriable("bad certificate"))
         })
     };
-    let (herder, running) = Herder::start(parts(), Arc::new(leader));
+    let (herder, running) = Herder::start(parts(), Arc::new(leader), Access::default());
     let until = async |name: &str, end: &str| {
         let status = || herder.status_of(name).unwrap_or_default()["connector"].clone();
         let shown = async {
@@ -105,7 +108,7 @@ async fn a_connector_without_its_tasks_says_why() {
 #[tokio::test]
 async fn a_worker_restores_the_status_that_its_predecessor_has_overwritten() {
     let leader = |_, _, _| -> Forwarded { Box::pin(async { Ok(()) }) };
-    let (herder, running) = Herder::start(parts(), Arc::new(leader));
+    let (herder, running) = Herder::start(parts(), Arc::new(leader), Access::default());
     let statuses = &herder.shared.statuses;
     let await_running = async || {
         let shown = async {

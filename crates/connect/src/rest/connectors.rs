@@ -174,7 +174,7 @@ pub(super) async fn patch_config(
     bytes: Bytes,
 ) -> ApiResult {
     let owner = author.owner(&service.herder).await?;
-    service.herder.patch_config_as(owner.as_ref(), &name, properties(&body(&bytes)?)?).await.map(Json)
+    service.herder.patch_config(owner.as_ref(), &name, properties(&body(&bytes)?)?).await.map(Json)
 }
 
 pub(super) async fn delete(State(service): Context, Path(name): Name) -> ApiResult<StatusCode> {
@@ -219,7 +219,7 @@ pub(super) async fn restart_task(
 ) -> ApiResult<Response> {
     let path = format!("/connectors/{}/tasks/{task}/restart", forward::escape(&name));
     let (done, restarted) = tokio::sync::oneshot::channel();
-    match service.herder.restart_task_then(&TaskId::new(name, task), done)? {
+    match service.herder.restart_task(&TaskId::new(name, task), done)? {
         Some(owner) => {
             forward::send_to_worker(&owner, "POST", &path, Bytes::new(), forward::Sender::of(&request)).await
         }

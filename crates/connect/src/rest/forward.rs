@@ -130,13 +130,9 @@ pub(super) async fn send_to_worker(
         .unwrap_or_else(|_| Err(Refusal::new(500, "Request timed out")))
 }
 
-/// Returns a function that sends signed internal requests to the leader.
-pub(crate) fn forward(configs: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) -> Forward {
-    forward_by(Access::default(), configs)
-}
-
-/// Like [`forward`], with the protocol and stores of this worker's listener.
-pub(crate) fn forward_by(
+/// Returns a function that sends signed internal requests to the leader, with
+/// the protocol and stores of this worker's listener.
+pub(crate) fn forwarder(
     access: Access,
     key: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static,
 ) -> Forward {

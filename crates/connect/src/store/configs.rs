@@ -244,8 +244,6 @@ impl Target {
 /// A write to the config store.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Change {
-    /// Creates or updates a connector.
-    Connector(String, Properties),
     /// Deletes a connector and its target state.
     Deleted(String),
     /// Replaces a connector's task configs.
@@ -279,9 +277,6 @@ fn connector_entry(
 impl Change {
     fn entries(self) -> Vec<(String, Option<Json>)> {
         match self {
-            Self::Connector(name, properties) => {
-                vec![connector_entry(&name, &properties, Release::V1_0, None)]
-            }
             Self::Deleted(name) => {
                 vec![(format!("connector-{name}"), None), (format!("target-state-{name}"), None)]
             }
@@ -453,8 +448,8 @@ mod tests {
     async fn what_is_written_reads_back() {
         let configs = Configs::new(|replay| Box::new(super::super::MemoryLog::new(replay)));
         let config = Properties::from([("a".to_owned(), "1".to_owned())]);
+        configs.write_connector("x-1", &config, Release::V1_0, None, None).await.unwrap();
         let changes = [
-            Change::Connector("x-1".to_owned(), config.clone()),
             Change::Tasks("x-1".to_owned(), vec![config.clone(), config.clone()]),
             Change::Target("x-1".to_owned(), Target::Stopped),
         ];
