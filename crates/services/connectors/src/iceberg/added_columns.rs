@@ -20,9 +20,7 @@ fn text(key: &Value) -> Value {
         Value::Null => Value::Null,
         Value::Bytes(bytes) => match std::str::from_utf8(bytes) {
             Ok(text) => text.into(),
-            Err(_) => {
-                format!("\\x{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()).into()
-            }
+            Err(_) => format!("\\x{}", hex::encode(bytes)).into(),
         },
         nested @ (Value::Struct(_) | Value::Map(_) | Value::Array(_)) => {
             crate::common::json::text(nested).into()

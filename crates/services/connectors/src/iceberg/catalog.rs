@@ -191,7 +191,7 @@ async fn exchange(request: RequestBuilder) -> Result<Response> {
 
 /// Waits a random time, so that writers that collide do not do so again.
 pub(super) async fn back_off(attempt: u32) {
-    let millis = u64::from(crate::common::random::random_bytes()[0]) * u64::from(attempt + 1);
+    let millis = u64::from(uuid::Uuid::new_v4().as_bytes()[0]) * u64::from(attempt + 1);
     tokio::time::sleep(Duration::from_millis(millis)).await;
 }
 

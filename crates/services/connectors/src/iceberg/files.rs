@@ -11,17 +11,17 @@ use connect::{Error, Result, path_policy};
 use iceberg::io::{FileIO, OutputFile};
 use object_store::ObjectStoreExt;
 use object_store::path::Path as Key;
+use uuid::Uuid;
 
 use super::catalog::{Catalog, Loaded};
 use super::failed;
 use super::metadata::directory;
 use super::storage::{Access, Bucket, locate};
 use crate::common::object_storage::Store;
-use crate::common::random::{random_bytes, uuid};
 
 /// A UUID, because some stores accept only the file names that Iceberg's own writers use.
 pub(super) fn random_name() -> String {
-    uuid(&random_bytes())
+    Uuid::new_v4().to_string()
 }
 
 /// The files of a table. The writers fill a buffer in memory, which then goes through the connectors' own store.

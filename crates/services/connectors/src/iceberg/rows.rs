@@ -10,7 +10,6 @@ use super::types::{FIELD_ID, ICEBERG_TYPE, NameMatcher};
 use crate::common::column_types::{
     ColumnType, DecimalColumn, infinite_timestamp, variable_scale_decimal, warn_of_leading_zeros,
 };
-use crate::common::hex::read_hex;
 use crate::common::sql_datetime::{self, Zone};
 
 /// The year 10000 in milliseconds. A larger number has another unit.
@@ -268,7 +267,7 @@ fn integer(value: &Value) -> Option<i64> {
 fn binary(value: &Value, kind: Option<&str>) -> Option<Value> {
     let bytes = match value {
         Value::Bytes(bytes) => bytes.clone(),
-        Value::String(text) if kind == Some("uuid") => read_hex(&text.replace('-', ""))?.into(),
+        Value::String(text) if kind == Some("uuid") => hex::decode(text.replace('-', "")).ok()?.into(),
         Value::String(text) => base64::engine::general_purpose::STANDARD.decode(text).ok()?.into(),
         _ => return None,
     };

@@ -81,8 +81,10 @@ pub(super) struct NewSnapshot {
 
 impl NewSnapshot {
     pub(super) fn new(table: &Loaded, manifests: Vec<ManifestFile>) -> Self {
+        // Each half of a version-4 UUID has fixed bits, but their XOR has none. The shift clears the sign bit.
+        let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
         Self {
-            id: (u128::from_be_bytes(crate::common::random::random_bytes()) >> 65) as i64,
+            id: ((high ^ low) >> 1) as i64,
             sequence: table.metadata["last-sequence-number"].as_i64().unwrap_or(0) + 1,
             manifests,
             changes: SnapshotSummaryCollector::default(),

@@ -167,15 +167,14 @@ impl Writing {
     /// A literal whose meaning does not depend on the session's treatment of backslashes.
     fn literal(&self, value: &connect::Value) -> String {
         use connect::Value;
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let text = self.text(value);
         let quoted = format!("'{}'", text.replace('\'', "''"));
         match (self.dialect, value) {
             (Dialect::PostgreSql, _) if text.contains('\\') => format!("E{}", quoted.replace('\\', "\\\\")),
             (Dialect::PostgreSql, _) => quoted,
             (_, Value::Boolean(value)) => u8::from(*value).to_string(),
-            (_, Value::Bytes(bytes)) => format!("X'{}'", hex(bytes)),
-            (Dialect::MySql, _) if text.contains('\\') => format!("_utf8mb4 X'{}'", hex(text.as_bytes())),
+            (_, Value::Bytes(bytes)) => format!("X'{}'", hex::encode(bytes)),
+            (Dialect::MySql, _) if text.contains('\\') => format!("_utf8mb4 X'{}'", hex::encode(&text)),
             _ => quoted,
         }
     }
@@ -197,13 +196,7 @@ impl Writing {
             Value::Decimal(number) => number.to_plain_string(),
             Value::Float32(value) => value.to_string(),
             Value::Float64(value) => value.to_string(),
-            Value::Bytes(bytes) => {
-                use std::fmt::Write;
-                bytes.iter().fold("\\x".to_owned(), |mut text, byte| {
-                    let _ = write!(text, "{byte:02x}");
-                    text
-                })
-            }
+            Value::Bytes(bytes) => format!("\\x{}", hex::encode(bytes)),
             Value::Array(_) | Value::Map(_) | Value::Struct(_) => crate::common::json::text(value),
             other => other.to_string(),
         }

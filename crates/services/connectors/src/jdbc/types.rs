@@ -6,7 +6,6 @@ use connect::config::Config;
 use connect::data::Decimal;
 use connect::{Error, Result, Schema, Value};
 
-use crate::common::hex::read_hex;
 use crate::common::postgres::split_array;
 use crate::common::schema_inference::SCALE_WITHOUT_LIMIT;
 use crate::common::sql_datetime::{self, Zone};
@@ -172,7 +171,7 @@ impl ColumnType {
             },
             Self::Text => Value::from(text),
             Self::Bytes => Value::from(text.as_bytes().to_vec()),
-            Self::HexBytes => Value::from(read_hex(text.strip_prefix("\\x")?)?),
+            Self::HexBytes => Value::from(hex::decode(text.strip_prefix("\\x")?).ok()?),
             Self::Decimal(limits) => {
                 let number: Decimal = text.parse().ok()?;
                 match mapped(reading.numeric, *limits) {

@@ -7,11 +7,11 @@ use std::sync::LazyLock;
 use connect::data::Decimal;
 use connect::{Error, Result, Schema, SchemaRef, Struct, Value};
 use formats::data::calendar::Date;
+use uuid::Uuid;
 
 use super::cursor::Cursor;
 use crate::common::cdc::binary_encoding::BinaryEncoding;
 use crate::common::cdc::types::{Decimals, POINT};
-use crate::common::random::uuid;
 use crate::common::sql_datetime::{self, Zone};
 
 const DAY_MICROS: i64 = 86_400_000_000;
@@ -241,7 +241,9 @@ impl Column {
             (Type::Vector, Cell::Bytes(bytes) | Cell::Text(bytes)) => Value::Array(
                 bytes.as_chunks().0.iter().map(|four| f32::from_le_bytes(*four).into()).collect(),
             ),
-            (Type::Uuid, Cell::Bytes(bytes)) => uuid(&padded(bytes, 16)).into(),
+            (Type::Uuid, Cell::Bytes(bytes)) => {
+                Uuid::from_slice(&padded(bytes, 16)).map_err(|_| invalid())?.to_string().into()
+            }
             (Type::Inet(length), Cell::Bytes(bytes)) => match *padded(bytes, *length) {
                 [a, b, c, d] => Ipv4Addr::new(a, b, c, d).to_string().into(),
                 ref other => {

@@ -184,7 +184,8 @@ impl Settings {
             requires_tls: word("database.ssl.mode") != "preferred",
             connect_timeout: config.millis("connect.timeout.ms"),
             server_id: match config.int("database.server.id") {
-                0 => u128::from_be_bytes(crate::common::random::random_bytes()) as u32 | 1 << 30,
+                // The last 32 bits of a version-4 UUID are all random.
+                0 => uuid::Uuid::new_v4().as_u128() as u32 | 1 << 30,
                 id => id as u32,
             },
             snapshot: match &*snapshot {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use uuid::Uuid;
+
 use super::binlog::{Event, event};
 use super::cursor::Cursor;
-use crate::common::random::uuid;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Gtid {
@@ -26,7 +27,10 @@ impl Gtid {
     pub(super) fn of(event: &Event) -> Option<Self> {
         let mut body = event.body();
         match event.kind {
-            event::GTID => Some(Self::MySql { source: uuid(&body.take(17)?[1..]), number: body.little(8)? }),
+            event::GTID => {
+                let source = Uuid::from_slice(&body.take(17)?[1..]).ok()?;
+                Some(Self::MySql { source: source.to_string(), number: body.little(8)? })
+            }
             event::TAGGED_GTID => tagged(body),
             event::MARIADB_GTID => Some(Self::MariaDb {
                 sequence: body.little(8)?,
@@ -48,7 +52,7 @@ fn tagged(mut body: Cursor<'_>) -> Option<Gtid> {
     let [_, _, _, 0, _flags, 1, ref id @ .., 2, zigzag, 3, tag_length] = fields[..] else { return None };
     let id: Vec<u8> = id.iter().map(|byte| *byte as u8).collect();
     let tag = std::str::from_utf8(body.take(tag_length.try_into().ok()?)?).ok()?;
-    Some(Gtid::MySql { source: format!("{}:{tag}", uuid(&id)), number: zigzag >> 1 })
+    Some(Gtid::MySql { source: format!("{}:{tag}", Uuid::from_slice(&id).ok()?), number: zigzag >> 1 })
 }
 
 impl fmt::Display for Gtid {

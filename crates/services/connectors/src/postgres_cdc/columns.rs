@@ -5,7 +5,6 @@ use connect::{Error, Result, Schema, SchemaRef, Struct, Value};
 
 use crate::common::cdc::binary_encoding::BinaryEncoding;
 use crate::common::cdc::types::{Decimals, POINT, named};
-use crate::common::hex::read_hex;
 use crate::common::postgres::split_array;
 use crate::common::sql_datetime::{self, Zone};
 
@@ -333,8 +332,10 @@ impl Reader {
             Self::Float64 => Value::Float64(text.parse().ok()?),
             Self::Text => Value::from(text),
             Self::PaddedText => Value::from(text.trim_end_matches(' ')),
-            Self::Bytes => Value::from(read_hex(text.strip_prefix("\\x")?)?),
-            Self::EncodedBytes(encoding) => encoding.encode(&read_hex(text.strip_prefix("\\x")?)?).into(),
+            Self::Bytes => Value::from(hex::decode(text.strip_prefix("\\x")?).ok()?),
+            Self::EncodedBytes(encoding) => {
+                encoding.encode(&hex::decode(text.strip_prefix("\\x")?).ok()?).into()
+            }
             Self::Hstore => read_hstore(text)?,
             Self::Point => read_point(text)?,
 

@@ -334,7 +334,7 @@ async fn the_snapshot_and_the_binlog_agree_on_every_type() {
     testkit::long_test!(Connect);
     fn shown(value: &Value) -> String {
         match value {
-            Value::Bytes(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+            Value::Bytes(bytes) => hex::encode(bytes),
             Value::Struct(point) => shown(&point.values()[0]),
             Value::Array(vector) => shown(&vector[0]),
             Value::String(json) if json.starts_with(['{', '[']) => json.replace(": ", ":").replace(", ", ","),
