@@ -4,12 +4,13 @@
 //! record ─► changes.rs ─► rows.rs ─► table.rs: buffer ─► arrays.rs ─► data_files.rs ─► manifest.rs ─► snapshot.rs ─► catalog.rs
 //!                         types.rs: schemas and their evolution                                       offsets.rs
 //! ```
-//! Each task commits for itself, so there is no control topic. The `iceberg` crate writes the files. It cannot commit deletes, so
-//! the requests to the catalog are built here. `replaced_rows.rs` finds the rows that a commit deletes, and `upkeep.rs`
-//! merges files and expires snapshots.
+//! Each task commits for itself, so there is no control topic. The `iceberg` crate writes the files. That crate cannot
+//! commit deletes, so the requests to the catalog are built here. `replaced_rows.rs` finds the rows that a commit
+//! deletes, and `upkeep.rs` merges files and expires snapshots. Start reading at `sink.rs`.
 //!
-//! Invariant: a commit applies records and stores their partitions' next offsets in one step, on the condition that the table has no newer
-//! snapshot. A record below such an offset is never applied again. Its Kafka offset is committed only after the table has kept it for some seconds.
+//! Invariant: a commit applies records and stores their partitions' next offsets in one step, on the condition that
+//! the table has no newer snapshot. A record below a stored offset is never applied again. A record's Kafka offset is
+//! committed only after the table has kept the record for some seconds.
 
 mod added_columns;
 mod aws_login;
@@ -41,7 +42,8 @@ pub(crate) use sink::PLUGIN as SINK;
 const COMMIT_INTERVAL: &str = "iceberg.control.commit.interval-ms";
 const TABULAR_COMMIT_INTERVAL: &str = "iceberg.control.commitIntervalMs";
 
-/// Returns Tabular's setting if it applies. Otherwise it may have any value.
+/// Parses the commit interval under the name that Tabular's connector gave it. Returns `None` if that setting is
+/// absent or does not apply, in which case its value is not checked.
 fn tabular_commit_interval(config: &connect::Config) -> Option<Result<u64, std::num::ParseIntError>> {
     if config.created_by() < connect::Release::V1_1 || config.originals().contains_key(COMMIT_INTERVAL) {
         return None;

@@ -1,4 +1,5 @@
-//! Adds the columns that do not come from a record's value: its key as a row's id, and its place in Kafka.
+//! Adds the columns that do not come from a record's value: the record's key as the row's id, and the record's
+//! timestamp, partition and offset.
 
 use connect::{Config, Error, Result, Schema, SchemaAndValue, SchemaRef, SinkRecord, Struct, Value};
 
@@ -7,15 +8,16 @@ pub(super) struct AddedColumns {
     key_column: Option<String>,
     /// Whether other columns identify the rows, so that a key with fields must keep them.
     has_other_ids: bool,
+    /// Whether rows get the `_kafka_*` columns.
     has_record_columns: bool,
-    /// The key column comes first.
+    /// The names and schemas of the added columns. The key column comes first.
     columns: Vec<(String, SchemaRef)>,
-    /// The schema of the last struct, and the same with the columns.
+    /// A cache of the last struct's schema, and of that schema with the added columns.
     schemas: Option<(SchemaRef, SchemaRef)>,
 }
 
 /// Returns a key of any type as text.
-fn text(key: &Value) -> Value {
+fn key_as_text(key: &Value) -> Value {
     match key {
         Value::Null => Value::Null,
         Value::Bytes(bytes) => match std::str::from_utf8(bytes) {
@@ -30,7 +32,7 @@ fn text(key: &Value) -> Value {
 }
 
 impl AddedColumns {
-    /// Returns `None` if the settings add none.
+    /// Returns `None` if the settings add no column.
     pub(super) fn of(config: &Config) -> Option<Self> {
         let key_column = config.optional("iceberg.tables.key-column").filter(|name| !name.is_empty());
         let has_record_columns = config.boolean("iceberg.tables.record-columns");
@@ -45,6 +47,7 @@ impl AddedColumns {
         }
         let columns =
             Vec::from_iter(columns.into_iter().map(|(name, schema)| (name.to_owned(), schema.into())));
+
         let ids = config.string("iceberg.tables.default-id-columns").trim();
         (!columns.is_empty()).then(|| Self {
             has_other_ids: !ids.is_empty() && ids.split(',').all(|name| Some(name.trim()) != key_column),
@@ -55,7 +58,7 @@ impl AddedColumns {
         })
     }
 
-    /// Returns the schemas of the columns, which a schemaless row cannot show.
+    /// Returns the schemas of the added columns, which cannot be inferred from a schemaless row.
     pub(super) fn columns(&self) -> &[(String, SchemaRef)] {
         &self.columns
     }
@@ -67,7 +70,8 @@ impl AddedColumns {
             !names.is_empty() && !names.iter().any(|name| name.eq_ignore_ascii_case(key_column));
     }
 
-    /// Returns a record whose value has the columns. A key column that identifies the row is the only field of its key.
+    /// Returns a copy of the record whose value has the added columns. If the key column identifies the row, the
+    /// copy's key has that column as its only field.
     pub(super) fn apply(&mut self, original: &SinkRecord) -> Result<SinkRecord> {
         if let Some((name, _)) =
             self.columns.iter().find(|(name, _)| original.record.value.value.field(name).is_some())
@@ -79,7 +83,8 @@ impl AddedColumns {
             };
             return Err(Error::data(format!("the value has a field {name}; {remedy}")));
         }
-        let key = text(&original.record.key.value);
+
+        let key = key_as_text(&original.record.key.value);
         let mut extended = original.clone();
         let mut added = Vec::new();
         if let Some(name) = &self.key_column {
@@ -92,10 +97,12 @@ impl AddedColumns {
             }
             added.push(key.clone());
         }
+
         if self.has_record_columns {
             let timestamp = original.record.timestamp.map_or(Value::Null, Value::Timestamp);
             added.extend([timestamp, original.origin.partition.0.into(), original.offset.into(), key]);
         }
+
         extended.record.value = match std::mem::take(&mut extended.record.value.value) {
             Value::Struct(row) => {
                 let schema = self.extended(row.schema());
@@ -112,12 +119,14 @@ impl AddedColumns {
         Ok(extended)
     }
 
+    /// Returns `schema` followed by the added columns.
     fn extended(&mut self, schema: &SchemaRef) -> SchemaRef {
         if let Some((last, extended)) = &self.schemas
             && (SchemaRef::ptr_eq(last, schema) || last == schema)
         {
             return extended.clone();
         }
+
         let fields = schema.fields().iter().map(|(name, field)| (name.clone(), field.clone()));
         let added = self.columns.iter().map(|(name, column)| (name.as_str().into(), column.clone()));
         let extended: SchemaRef = Schema::structure(fields.chain(added)).into();

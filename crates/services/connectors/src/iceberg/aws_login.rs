@@ -42,7 +42,7 @@ fn setting<'a>(config: &'a Config, name: &str) -> &'a str {
     config.string(&format!("iceberg.catalog.{name}"))
 }
 
-/// The region for whatever names none of its own.
+/// Returns the first AWS region that the settings name. This is the default for the catalog and for buckets.
 pub(super) fn region(config: &Config) -> Option<&str> {
     let regions = ["rest.signing-region", "client.region", "client.assume-role.region"];
     regions.into_iter().map(|name| setting(config, name)).find(|region| !region.is_empty())
@@ -55,6 +55,7 @@ pub(super) fn assume_role(config: &Config, s3: AmazonS3Builder) -> Result<Amazon
     Role { arn, session, external_id, endpoint: "", seconds }.assume(s3, None)
 }
 
+/// Returns the SigV4 signer for requests to the catalog, or `None` if the settings ask for no signatures.
 pub(super) fn signer(config: &Config) -> Result<Option<Signer>> {
     let kind = setting(config, "rest.auth.type").to_ascii_lowercase();
     if !["", "none", "oauth2", "sigv4"].contains(&&*kind) {
@@ -63,14 +64,18 @@ pub(super) fn signer(config: &Config) -> Result<Option<Signer>> {
     if kind != "sigv4" && !config.boolean("iceberg.catalog.rest.sigv4-enabled") {
         return Ok(None);
     }
+
     let [id, secret, token] = ["rest.access-key-id", "rest.secret-access-key", "rest.session-token"]
         .map(|name| setting(config, name));
     let mut options = S3Options::new("unused");
     options.access_key = AccessKey::parse(id, secret, token).map_err(unusable)?;
-    let s3 =
-        region(config).into_iter().fold(options.builder().map_err(unusable)?, AmazonS3Builder::with_region);
+    let mut s3 = options.builder().map_err(unusable)?;
+    if let Some(region) = region(config) {
+        s3 = s3.with_region(region);
+    }
     if s3.get_config_value(&AmazonS3ConfigKey::Region).is_none() {
         return Err(Error::config("signed requests need iceberg.catalog.rest.signing-region"));
     }
+
     Signer::new(assume_role(config, s3)?, setting(config, "rest.signing-name")).map(Some)
 }

@@ -1,4 +1,4 @@
-//! The REST catalog.
+//! A client of Iceberg's REST catalog.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Seek, Write};
@@ -17,15 +17,16 @@ use super::metadata::elements;
 use super::{aws_login, failed};
 use crate::common::aws::Signer;
 
-/// Asks for credentials for a table's files. Polaris returns none without it.
+/// The header that asks for credentials for a table's files. Polaris returns no credentials without this header.
 pub(super) const DELEGATION_HEADER: &str = "X-Iceberg-Access-Delegation";
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long another address that the catalog names may take to respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The limit in bytes for any response of the catalog.
 const RESPONSE_MAX: usize = 2 << 30;
-/// The limit for a response that is not a table.
+/// The limit in bytes for a response that is not a table's metadata.
 const JSON_MAX: u64 = 256 << 20;
-/// A larger response goes to a temporary file.
+/// A response of more bytes than this goes to a temporary file.
 const IN_MEMORY_MAX: usize = 1 << 20;
 /// How often a commit is repeated after a conflict, before its caller takes over the retries.
 pub(super) const CONFLICTS_MAX: u32 = 10;
@@ -36,13 +37,15 @@ pub(super) const SETTLE_TIME: Duration = Duration::from_secs(if cfg!(test) { 1 }
 #[derive(Clone)]
 pub(super) struct Catalog {
     client: Client,
-    /// The settings without `iceberg.catalog.`, merged with the catalog's own.
+    /// The connector's `iceberg.catalog.*` settings without that prefix, merged with the catalog's defaults and
+    /// overrides.
     pub(super) settings: Properties,
-    /// What precedes `/v1`.
+    /// The catalog's base URL, without the `/v1` that begins each path.
     pub(super) uri: String,
     pub(super) token: Option<String>,
     signer: Option<Arc<Signer>>,
     pub(super) config: Config,
+    /// Whether the warehouse is a local directory. Only then may a table's files be local.
     pub(super) allows_files: bool,
     delegation: Delegation,
 }
@@ -50,17 +53,20 @@ pub(super) struct Catalog {
 /// Whether a table is loaded with [`DELEGATION_HEADER`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Delegation {
+    /// The header is sent, but the catalog has not yet shown whether it honours the header.
     Untried,
-    /// The catalog has returned credentials for it.
+    /// The catalog has returned credentials in response to the header.
     Granted,
-    /// The connector has its own, or the catalog has refused or ignored it.
+    /// The header is not sent: the connector has its own credentials, or the catalog has refused or ignored the
+    /// header.
     Off,
 }
 
 impl Delegation {
-    /// An older connector may depend on the worker's own credentials.
+    /// Chooses the initial state. A connector created before 1.2 sends no header, because it may depend on the
+    /// worker's own credentials.
     fn of(config: &Config, settings: &Properties, allows_files: bool) -> Self {
-        let own = [
+        let credential_prefixes = [
             "s3.access-key-id",
             "s3.remote-signing-enabled",
             "client.assume-role.arn",
@@ -69,24 +75,25 @@ impl Delegation {
             "adls.auth.",
         ];
         let has_own = settings.iter().any(|(name, value)| {
-            let is_credential =
-                own.iter().any(|own| name.starts_with(own)) && !["", "false"].contains(&value.trim());
+            let is_credential = credential_prefixes.iter().any(|prefix| name.starts_with(prefix))
+                && !["", "false"].contains(&value.trim());
             is_credential
                 || name
                     .strip_prefix("header.")
                     .is_some_and(|name| name.eq_ignore_ascii_case(DELEGATION_HEADER))
         });
+
         if has_own || allows_files || config.created_by() < Release::V1_2 { Self::Off } else { Self::Untried }
     }
 }
 
 /// A table as the catalog returns it.
 pub(super) struct Loaded {
-    /// Without the snapshots.
+    /// The table's metadata without its snapshots, which are in `history`.
     pub(super) metadata: Json,
     pub(super) metadata_location: String,
     pub(super) history: History,
-    /// Settings for its store.
+    /// The settings that the catalog gives for the table's object store.
     pub(super) config: Properties,
     pub(super) credentials: Vec<StorageCredential>,
 }
@@ -94,7 +101,9 @@ pub(super) struct Loaded {
 impl Loaded {
     fn has_credentials(&self) -> bool {
         let is_secret = |name: &String| {
-            ["s3.access-key-id", "gcs.oauth2.token", "adls.sas-token"].iter().any(|own| name.starts_with(own))
+            ["s3.access-key-id", "gcs.oauth2.token", "adls.sas-token"]
+                .iter()
+                .any(|prefix| name.starts_with(prefix))
         };
         !self.credentials.is_empty() || self.config.keys().any(is_secret)
     }
@@ -106,23 +115,21 @@ pub(super) struct StorageCredential {
     pub(super) config: Properties,
 }
 
-/// The right to change a table, among the tasks of this process.
+/// A lock guard that gives one task of this process the right to change a table. See [`Catalog::turn`].
 pub(super) type Turn = OwnedMutexGuard<()>;
 
-/// The levels of a table's namespace, and its name.
+/// Splits a dotted table name into the levels of its namespace and the name itself.
 pub(super) fn split_name(table: &str) -> Result<(Vec<&str>, &str)> {
     let mut parts: Vec<_> = table.split('.').collect();
-    let name = parts
-        .pop()
-        .filter(|name| !parts.is_empty() && !name.is_empty() && parts.iter().all(|part| !part.is_empty()));
-    Ok((
-        parts,
-        name.ok_or_else(|| {
-            Error::data(format!("'{table:.100}' is not a table name of the form namespace.name"))
-        })?,
-    ))
+    match parts.pop() {
+        Some(name) if !parts.is_empty() && !name.is_empty() && parts.iter().all(|part| !part.is_empty()) => {
+            Ok((parts, name))
+        }
+        _ => Err(Error::data(format!("'{table:.100}' is not a table name of the form namespace.name"))),
+    }
 }
 
+/// Returns the members of a JSON object whose values are strings.
 fn strings(object: &Json) -> impl Iterator<Item = (String, String)> {
     object
         .as_object()
@@ -137,10 +144,12 @@ struct Response {
 }
 
 impl Response {
+    /// Returns the body of a successful response, or else an error with the reason that the catalog gives.
     fn into_body(self) -> Result<SpooledTempFile> {
         if self.status.is_success() {
             return Ok(self.body);
         }
+
         let body = parse(self.body);
         let reasons = [
             &body["error"]["message"],
@@ -150,6 +159,7 @@ impl Response {
             &body["error"],
         ];
         let reason = reasons.into_iter().find_map(Json::as_str).unwrap_or_default();
+
         let message = format!("the catalog responds {}: {reason:.500}", self.status);
         match self.status.as_u16() {
             408 | 409 | 429 | 500.. => Err(Error::retriable(message)),
@@ -158,21 +168,26 @@ impl Response {
     }
 }
 
+/// Parses a body as JSON. An invalid or oversized body counts as `null`.
 fn parse(body: SpooledTempFile) -> Json {
     serde_json::from_reader(std::io::BufReader::new(body.take(JSON_MAX))).unwrap_or_default()
 }
 
+/// Returns the JSON of a successful response.
 fn success(response: Response) -> Result<Json> {
     response.into_body().map(parse)
 }
 
+/// Sends a request and receives the whole response.
 async fn exchange(request: RequestBuilder) -> Result<Response> {
-    let silent =
+    let no_response =
         |error| Error::retriable(http_server::describe(error)).within("the catalog does not respond");
-    let mut response = request.timeout(TIMEOUT).send().await.map_err(silent)?;
+    let mut response = request.timeout(TIMEOUT).send().await.map_err(no_response)?;
+
+    // The body is moved to a file explicitly, so that it can stay in memory if no file can be created.
     let mut body = SpooledTempFile::new(usize::MAX);
     let mut length = 0;
-    while let Some(chunk) = response.chunk().await.map_err(silent)? {
+    while let Some(chunk) = response.chunk().await.map_err(no_response)? {
         if (length..length + chunk.len()).contains(&IN_MEMORY_MAX)
             && let Err(error) = body.roll()
         {
@@ -185,11 +200,12 @@ async fn exchange(request: RequestBuilder) -> Result<Response> {
         body.write_all(&chunk)
             .map_err(|error| Error::retriable(format!("cannot write a temporary file: {error}")))?;
     }
+
     body.rewind().map_err(failed)?;
     Ok(Response { status: response.status(), body })
 }
 
-/// Waits a random time, so that writers that collide do not do so again.
+/// Waits a random time, so that writers whose commits have collided do not collide again.
 pub(super) async fn back_off(attempt: u32) {
     let millis = u64::from(uuid::Uuid::new_v4().as_bytes()[0]) * u64::from(attempt + 1);
     tokio::time::sleep(Duration::from_millis(millis)).await;
@@ -198,7 +214,9 @@ pub(super) async fn back_off(attempt: u32) {
 impl Catalog {
     pub(super) async fn open(config: &Config) -> Result<Self> {
         let opened = async { Self::connect(config, aws_login::signer(config)?).await }.await;
-        // 0.3.0 ignored this setting, so its connectors may have it for a catalog that takes no signature.
+
+        // A connector created before 1.1 may have this setting for a catalog that takes no signature, because the
+        // setting had no effect then.
         const AUTH_TYPE: &str = "iceberg.catalog.rest.auth.type";
         if let Err(error) = &opened
             && config.created_by() < Release::V1_1
@@ -219,6 +237,7 @@ impl Catalog {
                 "iceberg.catalog.uri must be the http:// or https:// URL of a REST catalog",
             ));
         }
+
         let warehouse = settings.get("warehouse");
         let query = warehouse.map(|name| format!("?warehouse={}", encode_segment(name)));
         let path = format!("/config{}", query.unwrap_or_default());
@@ -233,10 +252,15 @@ impl Catalog {
             uri,
             allows_files,
         };
-        let own = success(catalog.send(Method::GET, &path, None).await?)?;
-        catalog.settings =
-            strings(&own["defaults"]).chain(catalog.settings).chain(strings(&own["overrides"])).collect();
-        if let Some(uri) = own["overrides"]["uri"].as_str().map(|uri| uri.trim_end_matches('/'))
+
+        // The connector's settings take precedence over the catalog's defaults, and yield to the catalog's overrides.
+        let catalog_config = success(catalog.send(Method::GET, &path, None).await?)?;
+        catalog.settings = strings(&catalog_config["defaults"])
+            .chain(catalog.settings)
+            .chain(strings(&catalog_config["overrides"]))
+            .collect();
+
+        if let Some(uri) = catalog_config["overrides"]["uri"].as_str().map(|uri| uri.trim_end_matches('/'))
             && uri != catalog.uri
             && let Err(error) = catalog.move_to(uri, &path).await
         {
@@ -248,7 +272,8 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// Tries another address first, because a catalog behind a proxy may name one that the worker cannot use.
+    /// Switches to the address that the catalog names. The address is probed first, because a catalog behind a proxy
+    /// may name one that the worker cannot use.
     async fn move_to(&mut self, uri: &str, config_path: &str) -> Result<()> {
         if self.uri.starts_with("https:") && !uri.starts_with("https:") {
             return Err(Error::config("it lacks TLS"));
@@ -260,6 +285,7 @@ impl Catalog {
         Ok(())
     }
 
+    /// Gets a bearer token by OAuth's client credentials flow. `credential` is `client_id:client_secret`.
     async fn log_in(&mut self, credential: &str) -> Result<()> {
         let (id, secret) = credential.split_once(':').unwrap_or(("", credential));
         let [id, secret, scope] =
@@ -271,18 +297,16 @@ impl Catalog {
             .unwrap_or_else(|| format!("{}/v1/oauth/tokens", self.uri));
         let form =
             format!("grant_type=client_credentials&client_id={id}&client_secret={secret}&scope={scope}");
-        let response = success(
-            exchange(
-                self.client.post(url).header("content-type", "application/x-www-form-urlencoded").body(form),
-            )
-            .await?,
-        );
-        self.token = response.map_err(|error| error.within("cannot get a token"))?["access_token"]
-            .as_str()
-            .map(str::to_owned);
+
+        let request =
+            self.client.post(url).header("content-type", "application/x-www-form-urlencoded").body(form);
+        let response =
+            success(exchange(request).await?).map_err(|error| error.within("cannot get a token"))?;
+        self.token = response["access_token"].as_str().map(str::to_owned);
         Ok(())
     }
 
+    /// Sends one request with the configured headers and the present token.
     async fn request(&self, method: Method, url: &str, body: Option<&Json>) -> Result<Response> {
         let is_load = method == Method::GET && url.rsplit('/').nth(1) == Some("tables") && !url.contains('?');
         let mut request = self.client.request(method, url);
@@ -294,8 +318,9 @@ impl Catalog {
         {
             request = request.header(name, value);
         }
+
         if let Some(token) = &self.token {
-            // The signature takes the usual header.
+            // A SigV4 signature takes the `Authorization` header, so the token needs another one.
             request = match self.signer {
                 Some(_) => request.header("original-authorization", format!("Bearer {token}")),
                 None => request.bearer_auth(token),
@@ -304,6 +329,8 @@ impl Catalog {
         if let Some(body) = body {
             request = request.header("content-type", "application/json").body(body.to_string());
         }
+
+        // Signing comes last, because the signature covers the headers and the body.
         if let Some(signer) = &self.signer {
             request = signer.sign(request).await?;
         }
@@ -314,11 +341,12 @@ impl Catalog {
         self.send_to(method, &format!("{}/v1{path}", self.uri), body).await
     }
 
-    /// Calls another service of the catalog, with its login.
+    /// Posts to another service of the catalog, such as its S3 signer, with the catalog's credentials.
     pub(super) async fn post(&mut self, url: &str, body: &Json) -> Result<Json> {
         success(self.send_to(Method::POST, url, Some(body)).await?)
     }
 
+    /// Sends a request. With OAuth credentials, logs in if there is no token or the catalog refuses the token.
     async fn send_to(&mut self, method: Method, url: &str, body: Option<&Json>) -> Result<Response> {
         let credential = self.settings.get("credential").cloned();
         if self.token.is_some() || credential.is_none() {
@@ -331,6 +359,7 @@ impl Catalog {
         self.request(method, url, body).await
     }
 
+    /// Returns the path of the catalog's collection of namespaces.
     fn namespaces(&self) -> String {
         self.settings
             .get("prefix")
@@ -338,12 +367,12 @@ impl Catalog {
             .map_or_else(|| "/namespaces".to_owned(), |prefix| format!("/{prefix}/namespaces"))
     }
 
-    /// The path of a table's siblings, and its own.
+    /// Returns the path of the collection that holds a table, and the path of the table itself.
     fn paths(&self, table: &str) -> Result<(String, String)> {
         let (namespace, name) = split_name(table)?;
         let tables = format!("{}/{}/tables", self.namespaces(), encode_segment(&namespace.join("\u{1f}")));
-        let own = format!("{tables}/{}", encode_segment(name));
-        Ok((tables, own))
+        let table_path = format!("{tables}/{}", encode_segment(name));
+        Ok((tables, table_path))
     }
 
     /// Lists the tables of all namespaces.
@@ -357,6 +386,8 @@ impl Catalog {
                     Some(format!("{}.{}", namespace.join("."), table["name"].as_str()?))
                 }));
             }
+
+            // Only true descendants are followed, so the walk ends even if the catalog ignores `parent`.
             let query =
                 if namespace.is_empty() { format!("{root}?") } else { format!("{root}?parent={encoded}&") };
             let children = self
@@ -371,7 +402,8 @@ impl Catalog {
         Ok(tables)
     }
 
-    /// Returns the elements of `field` on all pages. `query` can take another parameter.
+    /// Returns the elements of `field` on all pages. `query` must end in `?` or `&`, because the page token is
+    /// appended.
     async fn list(&mut self, query: &str, field: &str) -> Result<Vec<Json>> {
         let (mut all, mut token) = (Vec::new(), String::new());
         loop {
@@ -386,6 +418,7 @@ impl Catalog {
         }
     }
 
+    /// Loads a table, which must have format version 2. Returns `None` if the table does not exist.
     pub(super) async fn load(&mut self, table: &str) -> Result<Option<Loaded>> {
         let loaded = self.load_any_version(table).await?;
         match loaded.as_ref().map(|loaded| &loaded.metadata["format-version"]) {
@@ -396,6 +429,7 @@ impl Catalog {
         }
     }
 
+    /// Loads a table of any format version, and finds out whether the catalog honours [`DELEGATION_HEADER`].
     pub(super) async fn load_any_version(&mut self, table: &str) -> Result<Option<Loaded>> {
         let loaded = self.load_once(table).await;
         match &loaded {
@@ -407,6 +441,7 @@ impl Catalog {
             }
             _ => {}
         }
+
         // A catalog may refuse the header for a store that cannot issue credentials, or offer remote signing only without it.
         let mut plain = Self { delegation: Delegation::Off, ..self.clone() };
         let without = plain.load_once(table).await?;
@@ -435,7 +470,8 @@ impl Catalog {
         }))
     }
 
-    /// Makes the tasks of this process change a table one at a time, because not every catalog isolates concurrent commits.
+    /// Waits for this process's lock on a table. Tasks change a table one at a time, because not every catalog
+    /// isolates concurrent commits.
     pub(super) fn turn(&self, table: &str) -> impl Future<Output = Turn> + use<> {
         type Turns = BTreeMap<(Option<String>, String), Arc<tokio::sync::Mutex<()>>>;
         static TURNS: Mutex<Turns> = Mutex::new(BTreeMap::new());
@@ -448,7 +484,8 @@ impl Catalog {
     pub(super) async fn create(&mut self, table: &str, mut definition: Json) -> Result<()> {
         let (namespace, name) = split_name(table)?;
         for depth in 1..=namespace.len() {
-            // If it is missing and cannot be created, the next request reports that.
+            // The response is ignored: if the namespace is missing and cannot be created, the request for the table
+            // reports that.
             self.send(
                 Method::POST,
                 &self.namespaces(),
@@ -456,19 +493,22 @@ impl Catalog {
             )
             .await?;
         }
+
         definition["name"] = name.into();
         let _turn = self.turn(table).await;
         let response = self.send(Method::POST, &self.paths(table)?.0, Some(&definition)).await?;
         if response.status == StatusCode::CONFLICT { Ok(()) } else { success(response).map(drop) }
     }
 
-    /// Returns false if a requirement no longer holds. After an error, the commit may have happened or not.
+    /// Commits updates to a table. Returns false if a requirement no longer holds. After an error, it is unknown
+    /// whether the commit has happened.
     pub(super) async fn commit(&mut self, table: &str, requirements: Json, updates: Json) -> Result<bool> {
         let turn = self.turn(table).await;
         self.commit_in(turn, table, requirements, updates).await
     }
 
-    /// For a caller that took its turn before it loaded the table, so that its manifests are not written in vain.
+    /// Like [`Self::commit`], for a caller that took the table's lock before loading the table, so that its manifests
+    /// are not written in vain.
     pub(super) async fn commit_in(
         &mut self,
         _turn: Turn,
@@ -487,11 +527,12 @@ impl Catalog {
         if is_conflict { Ok(false) } else { response.into_body().map(|_| true) }
     }
 
-    /// A commit to another branch can take a snapshot's sequence number. Iceberg's Java library before 1.11 calls that a bad request.
+    /// Returns whether another commit, such as one to another branch, has taken the sequence number of the snapshot in
+    /// `updates`. Iceberg's Java library before 1.11 reports this conflict as a bad request.
     async fn is_sequence_taken(&mut self, table: &str, updates: &Json) -> Result<bool> {
-        let own = elements(updates).find_map(|update| update["snapshot"]["sequence-number"].as_i64());
-        let Some(own) = own else { return Ok(false) };
+        let sequence = elements(updates).find_map(|update| update["snapshot"]["sequence-number"].as_i64());
+        let Some(sequence) = sequence else { return Ok(false) };
         let loaded = self.load_any_version(table).await?;
-        Ok(loaded.is_some_and(|table| table.metadata["last-sequence-number"].as_i64() >= Some(own)))
+        Ok(loaded.is_some_and(|table| table.metadata["last-sequence-number"].as_i64() >= Some(sequence)))
     }
 }

@@ -18,7 +18,7 @@ pub(super) enum Operation {
     Delete,
 }
 
-/// Returns a value by its dotted path, unless it is null.
+/// Returns the nested field at a dotted path, or `None` if the field is missing or null.
 pub(super) fn field_at<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
     path.split('.').try_fold(value, |value, name| value.field(name)).filter(|value| !value.is_null())
 }
@@ -40,7 +40,8 @@ impl WriteMode {
         self.upserts || self.cdc_field.is_some()
     }
 
-    /// Returns `None` for a tombstone of a table that is only appended to. An insert replaces any row with its id, because a source can repeat it.
+    /// Returns what a record's value does to the table, or `None` for a tombstone if the table is only appended to. An
+    /// insert counts as an upsert, because a source can send an insert twice.
     pub(super) fn operation(&self, value: &Value) -> Result<Option<Operation>> {
         let operation = match &self.cdc_field {
             None if !self.upserts => return Ok((!value.is_null()).then_some(Operation::Append)),
@@ -65,10 +66,11 @@ impl WriteMode {
 
 /// The columns that identify a row.
 pub(super) struct IdColumns {
+    /// The positions of the id columns among the table's columns, ascending.
     pub(super) indexes: Vec<usize>,
     pub(super) columns: SchemaRef,
     pub(super) schema: spec::SchemaRef,
-    /// The names of the key's fields, if they have chosen the columns.
+    /// The sorted names of the key's fields, if the id columns were taken from a record's key.
     key_fields: Option<Vec<String>>,
     /// Whether a key has differed from its row's id.
     pub(super) has_other_keys: AtomicBool,
@@ -102,6 +104,7 @@ impl IdColumns {
                 "the record's key has no fields that identify its row; set iceberg.tables.default-id-columns. A captured table needs a replica identity that covers them",
             ));
         }
+
         let fields = layout.schema.as_struct().fields();
         let index = |name: &String| {
             let is_comparable = |index: &usize| {
@@ -115,6 +118,7 @@ impl IdColumns {
         let mut indexes: Vec<_> = names.iter().map(index).collect::<Result<_>>()?;
         indexes.sort_unstable();
         indexes.dedup();
+
         let columns = layout.columns.fields().iter().enumerate().filter(|(index, _)| indexes.contains(index));
         let columns =
             Schema::structure(columns.map(|(_, (name, column))| (name.clone(), column.clone()))).into();
@@ -125,7 +129,8 @@ impl IdColumns {
         Ok(Self { indexes, columns, schema: Arc::new(schema), key_fields, has_other_keys: false.into() })
     }
 
-    /// Change capture reports the old values only of a key's fields, so other columns cannot find the row of a change.
+    /// Fails if the key has fields, but lacks an id column. Change capture reports the old values only of a key's
+    /// fields, so other columns cannot find the row of a change.
     pub(super) fn check_within(&self, key: &Value, converter: &Converter<'_>) -> Result<()> {
         let in_key: Vec<_> =
             field_names(key).iter().map(|name| converter.column_index(name, &self.columns)).collect();
@@ -156,7 +161,8 @@ impl IdColumns {
                 "the record's key has other fields than earlier ones; set iceberg.tables.default-id-columns",
             ));
         }
-        let only = self.columns.fields().iter().next().filter(|_| self.indexes.len() == 1);
+
+        let only = if self.indexes.len() == 1 { self.columns.fields().iter().next() } else { None };
         let id = match (row, &key.value, only) {
             (Some(Value::Struct(row)), ..) => Struct::of(
                 self.columns.clone(),
@@ -188,11 +194,14 @@ impl IdColumns {
             )?
             .into(),
         };
+
         if let Value::Struct(id) = &id
             && let Some((name, _)) = id.iter().find(|(_, value)| value.is_null())
         {
             return Err(Error::data(format!("the id column {name} has no value")));
         }
+
+        // A tombstone has only its key. Once a key has differed from its row's id, tombstones are refused above.
         let mut is_other_key = || match (&key.value, only) {
             (Value::Struct(_) | Value::Map(_), _) => {
                 converter.convert(&key.value, None, &self.columns).ok().as_ref() != Some(&id)
@@ -208,7 +217,7 @@ impl IdColumns {
         Ok(id)
     }
 
-    /// Returns the ids of the columns, if the key has chosen them.
+    /// Returns the field ids of the id columns, if those were taken from a record's key.
     pub(super) fn chosen_by_key(&self) -> Option<Vec<i32>> {
         self.key_fields
             .as_ref()

@@ -21,14 +21,14 @@ use crate::common::arrays;
 use crate::common::parquet_file::writer_properties;
 
 pub(super) const BATCH_ROWS: usize = 4096;
-/// A writer and a reader each hold one row group in memory.
+/// The size limit of a row group, which is small because a writer and a reader each hold one row group in memory.
 const ROW_GROUP_BYTES: usize = 8 << 20;
-/// A longer bound is left out of the manifest.
+/// A column's lower or upper bound of more bytes than this is left out of the manifest.
 const BOUND_BYTES_MAX: usize = 64;
 const CODEC: &str = "write.parquet.compression-codec";
 const LEVEL: &str = "write.parquet.compression-level";
 
-/// Writes one file.
+/// Writes one Parquet file of rows or deletes.
 pub(super) struct Writer {
     pub(super) schema: arrow_schema::SchemaRef,
     content: DataContentType,
@@ -40,6 +40,7 @@ impl Writer {
     /// For equality deletes, `schema` has only the id columns.
     pub(super) async fn new(content: DataContentType, schema: &SchemaRef, files: &Files<'_>) -> Result<Self> {
         let arrow = Arc::new(schema_to_arrow_schema(schema).map_err(failed)?);
+
         // The file's bounds would leave out any row group whose statistics are truncated.
         let mut properties = writer_properties(&arrow)?
             .set_statistics_truncate_length(None)
@@ -48,6 +49,7 @@ impl Writer {
         if content == DataContentType::PositionDeletes {
             properties = properties.set_column_dictionary_enabled("pos".into(), false);
         }
+
         let output = files.create("data", &format!("{}-00000.parquet", random_name()))?;
         let parquet = ParquetWriterBuilder::new(properties.build(), schema.clone())
             .build(output)
@@ -83,18 +85,21 @@ impl Writer {
             .partition_spec_id(spec_id)
             .equality_ids(self.equality_ids);
         let mut file = builder.build().map_err(failed)?;
-        // The bounds of position deletes name their data file.
+
+        // Position deletes keep even long bounds, because the bounds name their data file.
         if self.content != DataContentType::PositionDeletes {
             builder
                 .lower_bounds(usable_bounds(file.lower_bounds()))
                 .upper_bounds(usable_bounds(file.upper_bounds()));
             file = builder.build().map_err(failed)?;
         }
+
         files.upload(file.file_path()).await?;
         Ok(Some(file))
     }
 }
 
+/// Returns the bounds that are short enough for a manifest, and that readers interpret correctly.
 fn usable_bounds(bounds: &HashMap<i32, Datum>) -> HashMap<i32, Datum> {
     let mut bounds = bounds.clone();
     bounds.retain(|_, bound| match bound.literal() {
@@ -107,13 +112,14 @@ fn usable_bounds(bounds: &HashMap<i32, Datum>) -> HashMap<i32, Datum> {
     bounds
 }
 
-/// The connector's settings take precedence over the table's properties.
+/// Returns the Parquet codec. The connector's settings take precedence over the table's properties.
 fn compression(files: &Files<'_>) -> Compression {
     let config = &files.catalog.config;
     let setting = |name: &str| {
         let configured = config.originals().get(&format!("iceberg.tables.write-props.{name}"));
         configured.map(String::as_str).or(files.table.metadata["properties"][name].as_str())
     };
+
     let name = match &*setting(CODEC).unwrap_or("zstd").to_ascii_lowercase() {
         leveled @ ("zstd" | "gzip" | "brotli") => format!("{leveled}({})", setting(LEVEL).unwrap_or("3")),
         "lz4" => "lz4_raw".to_owned(),
@@ -128,6 +134,7 @@ fn compression(files: &Files<'_>) -> Compression {
     }
 }
 
+/// Writes and stores one file for each partition.
 pub(super) async fn write(
     content: DataContentType,
     schema: &SchemaRef,
@@ -144,7 +151,7 @@ pub(super) async fn write(
     Ok(written)
 }
 
-/// Writes arrays and further rows to one data file.
+/// Writes rows that are Arrow batches already, followed by `rows`, to one data file.
 pub(super) async fn write_unpartitioned(
     arrays: &[&RecordBatch],
     rows: &[&Value],
@@ -164,6 +171,7 @@ pub(super) async fn write_unpartitioned(
 /// Rows by their partition.
 pub(super) type Partitioned<'a> = IndexMap<Struct, Vec<&'a Value>>;
 
+/// Groups rows by their partition under `spec`.
 pub(super) fn partitioned<'a>(
     schema: &SchemaRef,
     spec: &PartitionSpec,
@@ -176,6 +184,7 @@ pub(super) fn partitioned<'a>(
     } else {
         let (hourly, in_hours) = days_as_hours(spec, schema)?;
         let calculator = PartitionValueCalculator::try_new(&hourly, schema).map_err(failed)?;
+
         for rows in rows.chunks(BATCH_ROWS) {
             let values = calculator.calculate(&arrays::batch(&arrow, rows)?).map_err(failed)?;
             for (row, value) in rows
@@ -198,7 +207,9 @@ pub(super) fn partitioned<'a>(
     Ok(partitions)
 }
 
-/// Replaces the days of timestamps with hours, and returns which fields those are. The crate's day is wrong in the last second of each day before 1970.
+/// Returns the spec with each `day` transform of a timestamp replaced by `hour`, and a flag for each field that says
+/// whether it was replaced. The `iceberg` crate computes a wrong day in the last second of each day before 1970, so
+/// the caller derives days from hours.
 fn days_as_hours(spec: &PartitionSpec, schema: &SchemaRef) -> Result<(PartitionSpec, Vec<bool>)> {
     let mut definition = serde_json::to_value(spec).map_err(failed)?;
     let replaced: Vec<_> = spec

@@ -19,7 +19,7 @@ use super::metadata::directory;
 use super::storage::{Access, Bucket, locate};
 use crate::common::object_storage::Store;
 
-/// A UUID, because some stores accept only the file names that Iceberg's own writers use.
+/// Returns a random UUID for a file's name. Some stores accept only the file names that Iceberg's own writers use.
 pub(super) fn random_name() -> String {
     Uuid::new_v4().to_string()
 }
@@ -48,11 +48,12 @@ impl<'a> Files<'a> {
         Ok(Object { store: stores[&bucket].clone(), name: name.to_owned() })
     }
 
-    /// `kind` is `data` or `metadata`.
+    /// Creates a file in memory, which [`Self::upload`] stores later. `kind` is `data` or `metadata`.
     pub(super) fn create(&self, kind: &str, name: &str) -> Result<OutputFile> {
         self.memory.new_output(format!("{}/{name}", directory(&self.table.metadata, kind))).map_err(failed)
     }
 
+    /// Moves a file that [`Self::create`] has created from memory to the table's store.
     pub(super) async fn upload(&self, path: &str) -> Result<()> {
         let bytes = self.memory.new_input(path).map_err(failed)?.read().await.map_err(failed)?;
         self.memory.delete(path).await.map_err(failed)?;

@@ -18,7 +18,7 @@ use super::failed;
 
 /// The summaries of the sink's snapshots have a key with this prefix and the connector's name.
 pub(super) const OFFSETS_PREFIX: &str = "ottla.offsets.";
-/// The key in the summary of a snapshot that changes no row.
+/// The summary key that marks a snapshot of upkeep, which rewrites files and changes no row.
 pub(super) const REWRITE_KEY: &str = "ottla.rewrite";
 /// The key in a summary for a JSON array: the manifest lists of the commit's attempts that the catalog refused.
 pub(super) const REFUSED_KEY: &str = "ottla.refused";
@@ -45,7 +45,7 @@ impl Snapshot {
         serde_json::from_str(self.summary_text()).unwrap_or_default()
     }
 
-    /// Returns its manifest list, and those of the refused attempts to commit it.
+    /// Returns the snapshot's manifest list, and the lists of the refused attempts to commit the snapshot.
     pub(super) fn into_written_lists(self) -> Vec<String> {
         let summary = self.summary();
         let refused = summary[REFUSED_KEY].as_str().unwrap_or("[]");
@@ -72,6 +72,7 @@ impl Snapshot {
     }
 }
 
+/// Who has committed a snapshot, as far as its summary shows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Author {
     Sink,
@@ -88,7 +89,7 @@ pub(super) struct Link {
     pub(super) author: Author,
 }
 
-/// Sorted by id.
+/// The links of all snapshots of a table, sorted by snapshot id.
 pub(super) struct Links(Vec<Link>);
 
 impl Links {
@@ -133,6 +134,8 @@ impl History {
                 newest = Some(snapshot);
             }
         })?;
+
+        // The current snapshot is usually the newest. Otherwise the response is parsed a second time.
         let mut history =
             Self { response: Arc::new(Mutex::new(response)), links: Links::new(links), current: None };
         if let Some(id) = rest["metadata"]["current-snapshot-id"].as_i64().filter(|id| *id != -1) {
@@ -156,7 +159,7 @@ impl History {
         self.links.ancestors(self.current_id())
     }
 
-    /// Reads the response again, for the newest snapshot that matches.
+    /// Parses the catalog's response again, and returns the newest snapshot that matches.
     pub(super) fn newest(&self, matches: impl Fn(&Snapshot) -> bool) -> Result<Option<Snapshot>> {
         let mut found: Option<Snapshot> = None;
         parse(&mut self.response.lock(), &mut |snapshot| {
@@ -190,13 +193,15 @@ impl History {
     }
 }
 
-/// A long history takes seconds to parse, and the task's own thread sends its consumer's heartbeats.
+/// Runs `work` on a blocking thread. A long history takes seconds to parse, and the task's own thread must keep
+/// sending its consumer's heartbeats.
 async fn on_another_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(failed)?
 }
 
+/// Passes each snapshot of a response to `visit`, and returns the rest of the response.
 fn parse(response: &mut SpooledTempFile, visit: &mut dyn FnMut(Snapshot)) -> Result<Json> {
     response.rewind().map_err(failed)?;
     let mut json = serde_json::Deserializer::from_reader(BufReader::new(response));

@@ -8,9 +8,10 @@ use arrow_buffer::Buffer;
 use arrow_schema::DataType;
 use connect::{Error, Result};
 
-/// Encoded ids. A search looks up every row of a table, so the hash is a fast one.
+/// A set of ids as [`for_each`] encodes them. The hash is a fast one, because a search looks up every row of a table.
 pub(super) type IdSet = HashSet<Box<[u8]>, foldhash::fast::RandomState>;
 
+/// An id column whose values can be read as bytes.
 enum Cells<'a> {
     Fixed { values: Buffer, width: usize },
     Text(&'a arrow_array::StringArray),
@@ -49,6 +50,7 @@ impl<'a> Cells<'a> {
 pub(super) fn for_each(columns: &[ArrayRef], mut visit: impl FnMut(usize, &[u8])) -> Result<()> {
     let cells: Vec<_> =
         columns.iter().map(|array| Ok((Cells::of(array)?, array.nulls()))).collect::<Result<_>>()?;
+
     let mut id = Vec::new();
     for row in 0..columns.first().map_or(0, |array| array.len()) {
         id.clear();

@@ -10,7 +10,7 @@ use super::failed;
 use super::files::{Files, random_name};
 use super::metadata::{is_avro_name, property};
 
-/// Lets an entry inherit the sequence number of its snapshot.
+/// The sequence number that lets a manifest entry inherit the sequence number of its snapshot.
 pub(super) const INHERITED: i64 = -1;
 
 /// Stored files that a commit adds in one manifest.
@@ -22,7 +22,8 @@ pub(super) struct NewFiles {
 }
 
 impl NewFiles {
-    /// Adds their manifest to the list. It takes in the newest manifests of its kind once there are as many as the table's properties allow.
+    /// Writes a manifest of these files, and adds it to `list`. The new manifest absorbs the newest manifests of its
+    /// kind once there are as many as the table's properties allow.
     pub(super) async fn add_to(
         &self,
         list: &mut Vec<ManifestFile>,
@@ -33,6 +34,8 @@ impl NewFiles {
         for file in &self.files {
             writer.add_file(file.clone(), INHERITED).map_err(failed)?;
         }
+
+        // The indexes are visited in descending order, so that a removal does not shift the remaining ones.
         for index in self.mergeable(list, &files.table.metadata)?.into_iter().rev() {
             let path = &list[index].manifest_path;
             match Manifest::parse_avro(&files.download(path).await?) {
@@ -46,10 +49,12 @@ impl NewFiles {
                 Err(error) => tracing::warn!("{path} is not merged: {}", error.message()),
             }
         }
+
         list.insert(0, store(writer, files).await?);
         Ok(())
     }
 
+    /// Returns the indexes in `list` of the manifests to merge into the new one, or none if no merge is due.
     fn mergeable(&self, list: &[ManifestFile], metadata: &serde_json::Value) -> Result<Vec<usize>> {
         let mut room = target_bytes(metadata)?;
         let is_alike = |other: &ManifestFile| {
@@ -62,6 +67,7 @@ impl NewFiles {
         };
         let indexes: Vec<_> =
             (0..list.len()).filter(|index| is_alike(&list[*index])).take_while(fits).collect();
+
         let is_due = indexes.len() + 1 >= property(metadata, "commit.manifest.min-count-to-merge", 100)?;
         Ok(if is_due && property(metadata, "commit.manifest-merge.enabled", true)? {
             indexes
@@ -71,14 +77,16 @@ impl NewFiles {
     }
 }
 
-/// Their type differs after a source column was widened. The reader finds partition values by name, and returns null for a name that
+/// Returns whether the partition values in a manifest can be read under `spec` and `schema`. The values have another
+/// type after a source column was widened. The reader also finds them by name, and returns null for a name that
 /// another writer has escaped.
 pub(super) fn has_readable_partitions(manifest: &Manifest, spec: &PartitionSpec, schema: &Schema) -> bool {
     manifest.metadata().partition_spec().fields().iter().all(|field| is_avro_name(&field.name))
         && spec.partition_type(manifest.metadata().schema()).ok() == spec.partition_type(schema).ok()
 }
 
-/// The default is a quarter of Iceberg's, because a manifest takes many times its size in memory.
+/// Returns the target size of a manifest. The default is a quarter of Iceberg's, because a manifest takes many times
+/// its size in memory.
 pub(super) fn target_bytes(metadata: &serde_json::Value) -> Result<i64> {
     property(metadata, "commit.manifest.target-size-bytes", 2 << 20)
 }
@@ -104,10 +112,10 @@ pub(super) async fn store(writer: ManifestWriter, files: &Files<'_>) -> Result<M
     Ok(manifest)
 }
 
-/// When a file was added. A new entry inherits this from its manifest.
+/// The snapshot and sequence numbers with which a file was added. A new entry inherits them from its manifest.
 pub(super) struct Origin {
     snapshot: i64,
-    /// Decides which deletes apply to which rows.
+    /// The data sequence number, which decides which deletes apply to which rows.
     pub(super) sequence: i64,
     pub(super) file_sequence: i64,
 }
@@ -127,6 +135,7 @@ impl Origin {
     }
 }
 
+/// Copies an entry of the manifest `listed` into a new manifest, with its original snapshot and sequence numbers.
 pub(super) fn copy_entry(
     entry: &ManifestEntry,
     listed: &ManifestFile,

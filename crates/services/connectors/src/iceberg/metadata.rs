@@ -1,4 +1,4 @@
-//! Reads a table's metadata. It stays JSON, so that what is unknown here survives a change.
+//! Reads a table's metadata. The metadata stays JSON, so that members that are unknown here survive a change.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub(super) fn elements(list: &Json) -> impl Iterator<Item = &Json> {
 /// Returns the directory for `data` or `metadata` files.
 pub(super) fn directory(metadata: &Json, kind: &str) -> String {
     match metadata["properties"][format!("write.{kind}.path")].as_str() {
-        Some(own) => own.trim_end_matches('/').to_owned(),
+        Some(path) => path.trim_end_matches('/').to_owned(),
         None => format!("{}/{kind}", metadata["location"].as_str().unwrap_or_default().trim_end_matches('/')),
     }
 }
@@ -38,10 +38,11 @@ pub(super) fn typed_schema(definition: &Json) -> Result<spec::SchemaRef> {
 
 pub(super) fn is_avro_name(name: &str) -> bool {
     !name.starts_with(|first: char| first.is_ascii_digit())
-        && name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_')
+        && name.chars().all(|character| character.is_ascii_alphanumeric() || character == '_')
 }
 
-/// Converts a partition spec for the file writers, which use the names of its fields in an Avro schema. Readers use their ids.
+/// Converts a partition spec for the file writers. The writers use the names of the spec's fields in an Avro schema,
+/// so names that Avro forbids are replaced. That is harmless, because readers go by field ids.
 pub(super) fn typed_spec(definition: &Json, schema: &spec::Schema) -> Result<PartitionSpec> {
     let mut definition = definition.clone();
     for field in definition
@@ -55,9 +56,11 @@ pub(super) fn typed_spec(definition: &Json, schema: &spec::Schema) -> Result<Par
             field["name"] = format!("field_{}", field["field-id"]).into();
         }
     }
+
     let spec: PartitionSpec = serde_json::from_str(&definition.to_string()).map_err(failed)?;
     spec.partition_type(schema)
         .map_err(|error| Error::config(format!("cannot partition the table: {}", error.message())))?;
+
     let is_unsupported = |field: &&PartitionField| {
         matches!(
             (field.transform, source_type(field, schema)),
@@ -103,6 +106,8 @@ impl Layout {
         };
         let definition = current("schemas", "schema-id", "current-schema-id")?.clone();
         let schema = typed_schema(&definition).map_err(failed)?;
+
+        // A column's aliases come from the table's name mapping, and from the original names of renamed fields.
         let mapping = metadata["properties"]["schema.name-mapping.default"].as_str().unwrap_or("[]");
         let mapping: Json = serde_json::from_str(mapping)
             .map_err(|error| failed(error).within("schema.name-mapping.default"))?;
@@ -115,6 +120,7 @@ impl Layout {
             fields.extend(elements(&field["fields"]));
         }
         types::add_original_names(&definition, &mut aliases);
+
         let spec = typed_spec(current("partition-specs", "spec-id", "default-spec-id")?, &schema)?;
         let arrow = Arc::new(schema_to_arrow_schema(&schema).map_err(failed)?);
         Ok(Self { columns: types::schema(&definition).into(), definition, schema, arrow, spec, aliases })

@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use super::changes::field_at;
 use super::types::FIELD_ID;
 
-/// Early in 1973. A smaller number is more likely in seconds.
+/// A time early in 1973, in milliseconds since 1970. A smaller number is more likely a time in seconds.
 const MILLIS_MIN: i64 = 100_000_000_000;
 
 /// Parses `day(ts), bucket(id, 16), region` into columns and their transforms.
@@ -16,6 +16,7 @@ pub(super) fn parse_terms(text: &str) -> Result<Vec<(&str, String)>> {
         depth += i32::from(letter == '(') - i32::from(letter == ')');
         letter == ',' && depth == 0
     });
+
     let parse = |term| {
         let Some((function, rest)) = str::split_once(term, '(') else {
             return Some((term, "identity".to_owned()));
@@ -37,6 +38,7 @@ pub(super) fn parse_terms(text: &str) -> Result<Vec<(&str, String)>> {
             "'{term}' is not a column, year(column), month, day, hour, bucket(column, N) or truncate(column, N)"
         ))
     };
+
     terms
         .map(str::trim)
         .filter(|term| !term.is_empty())
@@ -44,7 +46,8 @@ pub(super) fn parse_terms(text: &str) -> Result<Vec<(&str, String)>> {
         .collect()
 }
 
-/// Gives a new table's column a temporal type if a term takes its year, month, day or hour. JSON has only text or a number for it.
+/// Gives a new table's column a temporal type if a partition term takes its year, month, day or hour. This is needed
+/// because JSON has only text or a number for a time. `first` is the value of the table's first record.
 pub(super) fn make_sources_temporal(
     text: &str,
     definition: &mut Json,
@@ -60,6 +63,7 @@ pub(super) fn make_sources_temporal(
         let Some(kind) = kind.filter(|kind| is_temporal && (**kind == "string" || **kind == "long")) else {
             continue;
         };
+
         let value = field_at(first, column).unwrap_or(&Value::Null);
         if value.as_i64().is_some_and(|number| number.unsigned_abs() < MILLIS_MIN as u64) {
             let advice = "If it is in seconds, add a TimestampConverter with unix.precision=seconds, and create the table again";
@@ -68,6 +72,7 @@ pub(super) fn make_sources_temporal(
                 format_args!("{value} is read as milliseconds since 1970. {advice}"),
             );
         }
+
         let is_date =
             transform != "hour" && value.as_str().is_some_and(|text| text.len() == "2025-01-01".len());
         *kind = if is_date { "date" } else { "timestamptz" }.into();
@@ -75,7 +80,7 @@ pub(super) fn make_sources_temporal(
     Ok(())
 }
 
-/// The partition spec for a new table with this schema.
+/// Returns the partition spec that the terms in `text` define for a new table with this schema.
 pub(super) fn define(text: &str, schema: &Schema) -> Result<Json> {
     let field = |((column, transform), id): ((&str, String), i32)| {
         let source = column
@@ -89,9 +94,10 @@ pub(super) fn define(text: &str, schema: &Schema) -> Result<Json> {
         })?;
         Ok(json!({"source-id": source, "field-id": id, "name": name, "transform": transform}))
     };
-    Ok(
-        json!({"spec-id": 0, "fields": parse_terms(text)?.into_iter().zip(1000..).map(field).collect::<Result<Json>>()?}),
-    )
+
+    // Iceberg numbers partition fields from 1000.
+    let fields = parse_terms(text)?.into_iter().zip(1000..).map(field).collect::<Result<Json>>()?;
+    Ok(json!({"spec-id": 0, "fields": fields}))
 }
 
 #[cfg(test)]

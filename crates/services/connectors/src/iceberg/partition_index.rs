@@ -15,7 +15,7 @@ use super::manifest::has_readable_partitions;
 use super::metadata::spec_by_id;
 use super::{failed, snapshot};
 
-/// The values of an id column in some files.
+/// The lowest and the highest value of an id column in a set of files.
 #[derive(Clone)]
 pub(super) enum Bounds {
     Integers(i64, i64),
@@ -23,7 +23,7 @@ pub(super) enum Bounds {
     Unknown,
 }
 
-/// The values that some ids have in their first column.
+/// The values of the first id column in a set of ids, sorted.
 pub(super) enum SortedValues {
     Integers(Vec<i64>),
     Strings(Vec<String>),
@@ -83,6 +83,7 @@ impl Bounds {
         }
     }
 
+    /// Widens these bounds to cover `other`.
     fn include(&mut self, other: &Self) {
         *self = match (&*self, other) {
             (Self::Integers(a, b), Self::Integers(c, d)) => Self::Integers(*a.min(c), *b.max(d)),
@@ -118,7 +119,8 @@ fn add(partitions: &mut Partitions, partition: &Struct, bounds: Bounds) {
 pub(super) struct PartitionIndex(HashMap<(String, i32, i32), Partitions>);
 
 impl PartitionIndex {
-    /// Distributes ids over the partitions of each spec. `column` is the field id of their first column.
+    /// Assigns each id to the partitions that may hold its row, for each partition spec. `column` is the field id of
+    /// the first id column.
     pub(super) async fn locate<'a>(
         &mut self,
         ids: &[&'a Value],
@@ -127,6 +129,8 @@ impl PartitionIndex {
         store: &Files<'_>,
     ) -> Result<Vec<(PartitionSpec, Partitioned<'a>)>> {
         let spec = |id: i32| spec_by_id(&store.table.metadata, id, schema).map_err(|_| unreadable());
+
+        // The cache is rebuilt from the current manifests, so that it forgets those that have left the table.
         let (mut known, mut by_spec) = (std::mem::take(&mut self.0), IndexMap::<i32, Partitions>::new());
         for listed in snapshot::current_manifests(store).await? {
             if listed.content != ManifestContentType::Data {
@@ -140,9 +144,12 @@ impl PartitionIndex {
                 }
             };
             let all = by_spec.entry(listed.partition_spec_id).or_default();
-            partitions.iter().for_each(|(partition, bounds)| add(all, partition, bounds.clone()));
+            for (partition, bounds) in &partitions {
+                add(all, partition, bounds.clone());
+            }
             self.0.insert(key, partitions);
         }
+
         let select = |(partition, bounds): (Struct, Bounds)| {
             let ids: Vec<_> = ids.iter().copied().filter(|id| bounds.may_contain_id(id)).collect();
             (!ids.is_empty()).then_some((partition, ids))
@@ -154,6 +161,7 @@ impl PartitionIndex {
     }
 }
 
+/// Reads a manifest, and returns the bounds of `column` in each of its partitions.
 fn read(bytes: &[u8], spec: &PartitionSpec, schema: &Schema, column: i32) -> Result<Partitions> {
     let (manifest, mut partitions) = (Manifest::parse_avro(bytes).map_err(failed)?, Partitions::new());
     if !has_readable_partitions(&manifest, spec, schema) {

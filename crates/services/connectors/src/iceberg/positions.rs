@@ -16,7 +16,7 @@ use super::failed;
 use super::files::Files;
 use super::upkeep::{File, Partition, Reader};
 
-/// The positions of deleted rows, by the paths of their data files. That is also their order in a file.
+/// The positions of deleted rows, by the paths of their data files. A delete file lists them in this same order.
 pub(super) type Positions = BTreeMap<String, RoaringTreemap>;
 
 fn schema() -> Result<Schema> {
@@ -24,11 +24,12 @@ fn schema() -> Result<Schema> {
     Schema::builder().with_fields(fields).build().map_err(failed)
 }
 
-/// Reads a file of position deletes, unless that was done before.
+/// Returns the content of a file of position deletes, which is read once and then cached in `file`.
 pub(super) async fn load<'a>(file: &'a File, files: &Files<'_>) -> Result<&'a Positions> {
     if let Some(known) = file.positions.get() {
         return Ok(known);
     }
+
     let mut all = Positions::new();
     let mut reader = Reader::open(file, &schema()?, &[], files).await?;
     while let Some((_, batch)) = reader.next().await? {
@@ -47,7 +48,8 @@ pub(super) async fn load<'a>(file: &'a File, files: &Files<'_>) -> Result<&'a Po
     Ok(file.positions.get_or_init(|| all))
 }
 
-/// Stores one file, unless there are no positions. Their data files must be in this partition.
+/// Stores one file of position deletes, unless there are no positions. The data files that they name must be in
+/// `partition`.
 pub(super) async fn write(
     positions: &Positions,
     partition: &Partition,
@@ -62,7 +64,7 @@ pub(super) async fn write(
                 Int64Array::from(Vec::from_iter(remaining.by_ref().take(BATCH_ROWS).map(|row| row as i64)));
             let columns: Vec<ArrayRef> = vec![Arc::new(paths.slice(0, rows.len())), Arc::new(rows)];
             writer.write(&RecordBatch::try_new(writer.schema.clone(), columns).map_err(failed)?).await?;
-            // The task shares the thread.
+            // The sink task runs on this thread too, and must not be starved.
             tokio::task::yield_now().await;
         }
     }

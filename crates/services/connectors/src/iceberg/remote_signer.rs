@@ -45,15 +45,18 @@ impl RemoteSigner {
             json!({"region": self.region, "uri": uri, "method": parts.method.as_str(), "headers": headers});
         let signed = self.catalog.lock().await.post(&self.url, &unsigned).await;
         let signed = signed.map_err(|error| error.within("remote signing"))?;
+
         for (name, values) in signed["headers"].as_object().into_iter().flatten() {
             let values: Vec<_> = elements(values).filter_map(Json::as_str).collect();
             let name: HeaderName = name.parse().map_err(failed)?;
             parts.headers.insert(name, values.join(",").parse().map_err(failed)?);
         }
+
         let body = body.collect().await.map_err(failed)?.to_bytes();
         let request = self.client.request(parts.method, signed["uri"].as_str().unwrap_or(&uri));
         let request = request.headers(parts.headers).body(body).timeout(TRANSFER_TIMEOUT);
         let received = request.send().await.map_err(|error| Error::retriable(describe(error)))?;
+
         let status = received.status();
         let headers = received.headers().clone();
         let body = received.bytes().await.map_err(|error| Error::retriable(describe(error)))?;

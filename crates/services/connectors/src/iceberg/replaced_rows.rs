@@ -37,13 +37,13 @@ pub(super) struct ReplacedRows {
 
 /// The search for one set of waiting changes.
 struct Search {
-    /// The id columns. They are optional, because a file may be older than one of them.
+    /// The id columns. All are declared optional, because a data file may be older than one of the columns.
     schema: Schema,
     ids: IdSet,
     first_column: SortedValues,
     /// The rows with these ids in each data file that has been searched, whether or not they are deleted.
     matches: HashMap<String, RoaringTreemap>,
-    /// Those that the last snapshot still had.
+    /// The matching rows that the last searched snapshot had not deleted yet.
     live: IndexMap<Partition, Positions>,
 }
 
@@ -53,6 +53,7 @@ impl Search {
         let fields = fields.map(|field| Arc::new(NestedField { required: false, ..(**field).clone() }));
         let schema = Schema::builder().with_fields(fields).build().map_err(failed)?;
         let arrow = Arc::new(schema_to_arrow_schema(&schema).map_err(failed)?);
+
         let mut encoded = IdSet::default();
         encoded.reserve(ids.len());
         for ids in ids.chunks(BATCH_ROWS) {
@@ -69,6 +70,7 @@ impl Search {
         })
     }
 
+    /// Returns the path of a data file, and the positions of its rows that have one of the ids.
     async fn read(&self, data: &File, table: &Schema, files: &Files<'_>) -> Result<(String, RoaringTreemap)> {
         let mut matches = RoaringTreemap::new();
         let mut reader = Reader::open_data(data, &self.schema, table, files).await?;
@@ -84,7 +86,7 @@ impl Search {
 }
 
 impl ReplacedRows {
-    /// The waiting changes are no longer those that it has searched for.
+    /// Discards the search, because the set of waiting changes is no longer the one that was searched for.
     pub(super) fn forget(&mut self) {
         self.search = None;
     }
@@ -101,16 +103,20 @@ impl ReplacedRows {
             Some(search) => search,
             none => none.insert(Search::new(ids, columns)?),
         };
+
         self.inventory.keep_bounds_of(columns.as_struct().fields()[0].id);
         let mut data = self.inventory.refresh(table, files).await?;
         let deletes = Vec::from_iter(data.extract_if(.., |file| file.is_positions()));
         data.retain(|file| file.content == Content::Data && file.ids.may_contain_any(&search.first_column));
+
         let unsearched = Vec::from_iter(data.iter().filter(|file| !search.matches.contains_key(&file.path)));
         for group in unsearched.chunks(CONCURRENT_FILES) {
             let reads = Vec::from_iter(group.iter().map(|file| search.read(file, table, files)));
             let found = try_join_all(reads).await?;
             search.matches.extend(found);
         }
+
+        // Rows that are deleted already are left out, so that no row is deleted twice.
         search.live.clear();
         for file in &data {
             let mut rows = search.matches[&file.path].clone();
@@ -129,7 +135,8 @@ impl ReplacedRows {
         Ok(())
     }
 
-    /// Stores the deletes of the last search, in one file for each partition. They are right only for the snapshot that it has seen.
+    /// Stores the deletes of the last search, in one file for each partition. The deletes are right only for the
+    /// snapshot that was searched.
     pub(super) async fn store(&self, schema: &SchemaRef, files: &Files<'_>) -> Result<Vec<NewFiles>> {
         let mut by_spec = IndexMap::<_, Vec<_>>::new();
         for (partition, rows) in self.search.as_ref().map(|search| &search.live).into_iter().flatten() {
@@ -138,6 +145,7 @@ impl ReplacedRows {
                 .or_default()
                 .extend(positions::write(rows, partition, files).await?);
         }
+
         let new = |(spec_id, stored)| {
             let spec = spec_by_id(&files.table.metadata, spec_id, schema)?;
             Ok(NewFiles {

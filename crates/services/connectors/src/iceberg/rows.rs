@@ -1,4 +1,5 @@
-//! Converts values to the types of a table's columns. It accepts what Iceberg's own connector does, but a value that would change is an error.
+//! Converts values to the types of a table's columns. The conversions are those that Iceberg's own connector accepts,
+//! but a value that would change is an error.
 
 use std::sync::LazyLock;
 
@@ -12,7 +13,7 @@ use crate::common::column_types::{
 };
 use crate::common::sql_datetime::{self, Zone};
 
-/// The year 10000 in milliseconds. A larger number has another unit.
+/// The year 10000, in milliseconds since 1970. A larger number must be in another unit.
 const MILLIS_MAX: i64 = 253_402_300_800_000;
 const DAY_MICROS: i64 = 86_400_000_000;
 
@@ -21,12 +22,12 @@ pub(super) struct Converter<'a> {
     pub(super) warnings: &'a Warnings,
     /// The release that created the connector.
     pub(super) release: Release,
-    /// A field that has no column.
+    /// The name of the last field that was met and has no column.
     pub(super) unmatched: Option<String>,
 }
 
 impl Converter<'_> {
-    /// `source` is the value's own schema.
+    /// Converts a value to the type of `column`. `source` is the value's own schema.
     #[inline]
     pub(super) fn convert(
         &mut self,
@@ -49,12 +50,13 @@ impl Converter<'_> {
     /// Converts a value that is nested, or does not have its column's type.
     #[inline(never)]
     fn cast(&mut self, value: &Value, source: Option<&Schema>, column: &SchemaRef) -> Result<Value> {
-        let own_type = || column.parameters.get(ICEBERG_TYPE).map(String::as_str);
+        let iceberg_type = || column.parameters.get(ICEBERG_TYPE).map(String::as_str);
         let (key_source, item_source) = match source.map(|source| &source.kind) {
             Some(Kind::Array(item)) => (None, Some(&**item)),
             Some(Kind::Map(key, item)) => (Some(&**key), Some(&**item)),
             _ => (None, None),
         };
+
         let converted = match (&column.kind, value) {
             (_, Value::Null) if column.optional => Some(Value::Null),
             (_, Value::Null) => return Err(Error::data("the column is required, but has no value")),
@@ -96,31 +98,14 @@ impl Converter<'_> {
                 let digits = DecimalColumn::new(precision, scale);
                 decimal(value).map(|number| digits.fit(&number)).transpose()?.map(Value::from)
             }
-            (Kind::Bytes, _) => binary(value, own_type()),
+            (Kind::Bytes, _) => binary(value, iceberg_type()),
             (Kind::Int32 | Kind::Int64, _)
                 if self.release >= Release::V1_1
                     && let Some(infinite) = source.and_then(|source| infinity(value, source, column)) =>
             {
                 Some(infinite)
             }
-            (Kind::Int64, _) if let Some(kind) = own_type() => {
-                let micros = micros(value, source, kind);
-                let is_finer = value.as_str().is_some_and(has_nanoseconds)
-                    || nanos(value, source).is_some_and(|nanos| nanos % 1000 != 0);
-                if is_finer && value.as_str().is_none() && self.release < Release::V1_2 {
-                    return Err(Error::data(format!(
-                        "{value} has nanoseconds, and does not fit a column of type {kind}"
-                    )));
-                }
-                if micros.is_some() && is_finer {
-                    self.warnings.lossy_record(
-                        &format!("a {kind} column"),
-                        format_args!("{value} has nanoseconds"),
-                        "it keeps the microseconds",
-                    )?;
-                }
-                micros.map(Value::Int64)
-            }
+            (Kind::Int64, _) if let Some(kind) = iceberg_type() => self.temporal(value, source, kind)?,
             (Kind::Int64, _) => self.integer(value).map(Value::Int64),
             (Kind::Int32, _) if column.logical() == Some(Logical::Date) => {
                 days(value, source).map(Value::Date)
@@ -135,7 +120,8 @@ impl Converter<'_> {
             (Kind::Float64, _) if let Some(number) = value.as_i64() => {
                 (number.unsigned_abs() <= 1 << 53).then_some(Value::Float64(number as f64))
             }
-            // Plain JSON, such as a view's average, has no other type for a fraction.
+            // A fraction from plain JSON, such as a view's average, arrives as a decimal without a schema, and is
+            // rounded.
             (Kind::Float64, Value::Decimal(number))
                 if source.is_none()
                     && self.release >= Release::V1_2
@@ -161,17 +147,30 @@ impl Converter<'_> {
             }
             _ => None,
         };
-        converted.ok_or_else(|| {
-            let kind = own_type().or(column.logical().map(|_| "date")).map_or_else(|| column.kind.to_string(), str::to_owned);
-            let advice = if matches!((&column.kind, value), (Kind::Int32 | Kind::Int64, Value::Float64(_) | Value::Decimal(_))) {
-                ". Iceberg cannot give an integer column fractions: rename it and add a double or decimal column under its name, or create the table with one"
-            } else if kind.starts_with("time") || kind == "date" {
-". To keep such values, rename the column and add a string column under its name"
-} else {
-                ""
-            };
-            Error::data(format!("the {} {:.60} does not fit a column of type {kind}{advice}", value.kind(), value.to_string()))
-        })
+
+        converted.ok_or_else(|| type_mismatch(value, column))
+    }
+
+    /// Converts a value for a column whose `kind` is `time`, `timestamp` or `timestamptz`, all of which hold microseconds.
+    /// Returns `None` if the value does not fit.
+    fn temporal(&self, value: &Value, source: Option<&Schema>, kind: &str) -> Result<Option<Value>> {
+        let micros = micros(value, source, kind);
+
+        let is_finer = value.as_str().is_some_and(has_nanoseconds)
+            || nanos(value, source).is_some_and(|nanos| nanos % 1000 != 0);
+        if is_finer && value.as_str().is_none() && self.release < Release::V1_2 {
+            return Err(Error::data(format!(
+                "{value} has nanoseconds, and does not fit a column of type {kind}"
+            )));
+        }
+        if micros.is_some() && is_finer {
+            self.warnings.lossy_record(
+                &format!("a {kind} column"),
+                format_args!("{value} has nanoseconds"),
+                "it keeps the microseconds",
+            )?;
+        }
+        Ok(micros.map(Value::Int64))
     }
 
     fn integer(&self, value: &Value) -> Option<i64> {
@@ -179,14 +178,15 @@ impl Converter<'_> {
         integer(value)
     }
 
+    /// Finds the column for a field: by its exact name, then by an alias, and then by a similar name.
     pub(super) fn column_index(&self, name: &str, columns: &Schema) -> Option<usize> {
         let fields = columns.fields();
         let alias =
             || fields.iter().position(|(_, column)| self.names.is_alias(name, &column.parameters[FIELD_ID]));
         let similar = || {
-            fields
-                .iter()
-                .position(|(own, column)| self.names.matches(name, own, &column.parameters[FIELD_ID]))
+            fields.iter().position(|(column_name, column)| {
+                self.names.matches(name, column_name, &column.parameters[FIELD_ID])
+            })
         };
         fields.index_of(name).or_else(alias).or_else(similar)
     }
@@ -206,6 +206,7 @@ impl Converter<'_> {
         }
     }
 
+    /// Converts a struct or map whose fields must be matched to the columns by name.
     fn by_name(&mut self, value: &Value, columns: &SchemaRef) -> Result<Value> {
         let mut given = vec![(&Value::Null, None); columns.fields().len()];
         let mut place = |name: &str, value, source: Option<_>| {
@@ -219,6 +220,7 @@ impl Converter<'_> {
             }
             Ok(())
         };
+
         match value {
             Value::Struct(row) => row
                 .schema()
@@ -234,7 +236,7 @@ impl Converter<'_> {
         self.in_order(given, columns)
     }
 
-    /// `given` has a value and its own schema for each column.
+    /// Converts a row. `given` has a value and that value's own schema for each column, in the columns' order.
     fn in_order<'v>(
         &mut self,
         given: impl IntoIterator<Item = (&'v Value, Option<&'v Schema>)>,
@@ -246,6 +248,30 @@ impl Converter<'_> {
         }
         Struct::of(columns.clone(), values).map(Value::Struct)
     }
+}
+
+/// Returns the error for a value that cannot be converted to its column's type, with a remedy where one is known.
+fn type_mismatch(value: &Value, column: &Schema) -> Error {
+    let kind = match column.parameters.get(ICEBERG_TYPE) {
+        Some(iceberg_type) => iceberg_type.clone(),
+        None if column.logical().is_some() => "date".to_owned(),
+        None => column.kind.to_string(),
+    };
+
+    let is_fraction_for_integer =
+        matches!((&column.kind, value), (Kind::Int32 | Kind::Int64, Value::Float64(_) | Value::Decimal(_)));
+    let advice = if is_fraction_for_integer {
+        ". Iceberg cannot give an integer column fractions: rename it and add a double or decimal column under its name, or create the table with one"
+    } else if kind.starts_with("time") || kind == "date" {
+        ". To keep such values, rename the column and add a string column under its name"
+    } else {
+        ""
+    };
+    Error::data(format!(
+        "the {} {:.60} does not fit a column of type {kind}{advice}",
+        value.kind(),
+        value.to_string()
+    ))
 }
 
 fn decimal(value: &Value) -> Option<Decimal> {
@@ -263,7 +289,8 @@ fn integer(value: &Value) -> Option<i64> {
     }
 }
 
-/// `kind` is `uuid`, `fixed[N]`, or `None` for `binary`. Text is Base64, as in JSON.
+/// Converts a value for a column whose `kind` is `uuid`, `fixed[N]`, or `None` for `binary`. Text is hexadecimal for a
+/// UUID, and otherwise Base64, as in JSON.
 fn binary(value: &Value, kind: Option<&str>) -> Option<Value> {
     let bytes = match value {
         Value::Bytes(bytes) => bytes.clone(),
@@ -275,7 +302,8 @@ fn binary(value: &Value, kind: Option<&str>) -> Option<Value> {
         .then_some(Value::Bytes(bytes))
 }
 
-/// A year of two digits would mean another order of day, month and year.
+/// Returns whether text begins like an ISO date, with a year of four digits. A year of two digits would mean another
+/// order of day, month and year.
 fn is_iso(text: &str) -> bool {
     text.as_bytes().get(4) == Some(&b'-') && !text.as_bytes().get(10).is_some_and(u8::is_ascii_digit)
 }
@@ -295,9 +323,15 @@ fn after_time(text: &str) -> Option<&str> {
         .filter(|rest| ["", "Z", " UTC"].contains(rest) || rest.trim_start().starts_with(['+', '-']))
 }
 
+/// Converts a value to days since 1970, for a date column.
 fn days(value: &Value, source: Option<&Schema>) -> Option<i32> {
     match value {
-        _ if source.and_then(ColumnType::of_debezium).is_some_and(|own| own != ColumnType::Date) => None,
+        _ if source
+            .and_then(ColumnType::of_debezium)
+            .is_some_and(|source_type| source_type != ColumnType::Date) =>
+        {
+            None
+        }
         Value::Date(days) => Some(*days),
         Value::String(text) => sql_datetime::read_date(text).filter(|_| is_iso(text)),
         other => other
@@ -308,7 +342,7 @@ fn days(value: &Value, source: Option<&Schema>) -> Option<i32> {
     }
 }
 
-/// Returns DuckDB's infinity for a captured one.
+/// If a captured date or timestamp is infinite, returns the value that DuckDB reads as that infinity.
 fn infinity(value: &Value, source: &Schema, column: &Schema) -> Option<Value> {
     let count = match (ColumnType::of_debezium(source)?, value) {
         (ColumnType::Date, Value::Int32(days @ (i32::MIN | i32::MAX)))
@@ -326,7 +360,7 @@ fn infinity(value: &Value, source: &Schema, column: &Schema) -> Option<Value> {
     column.parameters.get(ICEBERG_TYPE)?.starts_with("timestamp").then_some(Value::Int64(infinite))
 }
 
-/// Returns a count whose schema names its unit, in nanoseconds.
+/// Converts a time or timestamp whose Debezium schema names its unit to nanoseconds.
 fn nanos(value: &Value, source: Option<&Schema>) -> Option<i128> {
     match ColumnType::of_debezium(source?)? {
         ColumnType::Time(unit) | ColumnType::Timestamp(unit) | ColumnType::ZonedTimestamp(unit) => {
@@ -336,7 +370,7 @@ fn nanos(value: &Value, source: Option<&Schema>) -> Option<i128> {
     }
 }
 
-/// Formats a time of day as `23:59:59.5`. MySQL's may be negative or exceed a day.
+/// Formats a time of day as `23:59:59.5`. A MySQL time may be negative or exceed a day.
 fn time_of_day(value: &Value, source: Option<&Schema>) -> Option<String> {
     let nanos = match (value, source.and_then(ColumnType::of_debezium)) {
         (Value::Time(millis), _) => i128::from(*millis) * 1_000_000,
@@ -355,7 +389,8 @@ fn time_of_day(value: &Value, source: Option<&Schema>) -> Option<String> {
     Some(text.trim_end_matches('0').trim_end_matches('.').to_owned())
 }
 
-/// `kind` is `time`, `timestamp` or `timestamptz`. A number is in milliseconds, unless its schema names another unit.
+/// Converts a value to microseconds, for a column whose `kind` is `time`, `timestamp` or `timestamptz`. A number is in
+/// milliseconds, unless its schema names another unit.
 fn micros(value: &Value, source: Option<&Schema>, kind: &str) -> Option<i64> {
     let is_time = kind == "time";
     let micros = match (value, source.and_then(ColumnType::of_debezium)) {
@@ -374,7 +409,7 @@ fn micros(value: &Value, source: Option<&Schema>, kind: &str) -> Option<i64> {
                 _ => instant,
             }
         }
-        (_, Some(own)) if matches!(own, ColumnType::Time(_)) != is_time => return None,
+        (_, Some(source_type)) if matches!(source_type, ColumnType::Time(_)) != is_time => return None,
         (_, Some(_)) => nanos(value, source)?.div_euclid(1000).try_into().ok()?,
         (Value::Time(millis) | Value::Int32(millis), _) if is_time => i64::from(*millis) * 1000,
         (Value::Timestamp(millis) | Value::Int64(millis), _)

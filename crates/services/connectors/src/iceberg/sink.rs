@@ -218,6 +218,7 @@ impl Connector for IcebergSink {
                 validation.error(name, OTHER_CATALOGS);
             }
         }
+
         let Ok(config) = Config::parse(&[KEYS], validation.properties()) else { return };
         if let Some(Err(_)) = tabular_commit_interval(&config) {
             validation.error(TABULAR_COMMIT_INTERVAL, "The value must be a number of milliseconds.");
@@ -246,6 +247,7 @@ impl Connector for IcebergSink {
     }
 }
 
+/// Applies a user's new offsets, or a reset for `None`, to the offsets that the connector's tables store.
 async fn alter_tables(
     properties: &Properties,
     changes: Option<&BTreeMap<TopicPartition, Option<i64>>>,
@@ -260,7 +262,8 @@ async fn alter_tables(
     offsets::alter(&mut catalog, &tables, connector, changes).await.map(|()| true)
 }
 
-/// A routed table may have no record of a partition for good.
+/// Returns whether a partition is read from its start when a listed table has none of its records. This never holds
+/// with routing, because a routed table may rightly never get a record of some partition.
 pub(super) fn fills_new_tables(config: &Config) -> bool {
     let reset = config.originals().get("consumer.override.auto.offset.reset");
     config.boolean(FILL_NEW_TABLES)
@@ -268,7 +271,7 @@ pub(super) fn fills_new_tables(config: &Config) -> bool {
         && reset.is_none_or(|reset| reset.trim() == "earliest")
 }
 
-/// The configured tables, each with the values of the route field that it takes.
+/// Returns the configured tables, each with the pattern for the values of the route field that the table takes.
 fn routes(config: &Config) -> Result<Vec<(Arc<str>, Option<Regex>)>> {
     let (tables, has_field) =
         (config.list("iceberg.tables"), config.optional("iceberg.tables.route-field").is_some());
@@ -279,6 +282,7 @@ fn routes(config: &Config) -> Result<Vec<(Arc<str>, Option<Regex>)>> {
             "set either iceberg.tables, or iceberg.tables.dynamic-enabled and iceberg.tables.route-field",
         ));
     }
+
     let route = |table: &String| {
         catalog::split_name(table).map_err(|error| Error::config(error.to_string()))?;
         let pattern = config.originals().get(&format!("iceberg.table.{table}.route-regex"));
@@ -302,18 +306,21 @@ struct IcebergTask {
     added_columns: Option<AddedColumns>,
     route_field: Option<String>,
     routes: Vec<(Arc<str>, Option<Regex>)>,
-    /// The tables of the routes.
+    /// The names of the tables in `iceberg.tables`.
     listed: Arc<[Arc<str>]>,
     tables: BTreeMap<String, Table>,
-    /// The offset after the last buffered record. A retried `put` redelivers earlier ones, which are skipped.
-    taken: BTreeMap<TopicPartition, i64>,
-    /// The offset and key of each partition's last record, if that is a routed delete. It is read again after a restart, to explain its tombstone.
+    /// Each partition's offset after its last buffered record. A retried `put` redelivers earlier records, which are
+    /// skipped.
+    next_offset: BTreeMap<TopicPartition, i64>,
+    /// The offset and key of each partition's last record, if that is a routed delete. The delete's offset is not
+    /// committed, so that a restarted task reads the delete again and recognizes the tombstone that follows.
     last_deletes: BTreeMap<TopicPartition, (i64, connect::Value)>,
     /// When the oldest waiting record must be committed.
     due: Option<Instant>,
 }
 
 impl IcebergTask {
+    /// Returns the names of the tables that a record goes to.
     fn targets(&self, record: &SinkRecord) -> Result<Arc<[Arc<str>]>> {
         let Some(field) = &self.route_field else {
             return Ok(self.listed.clone());
@@ -337,6 +344,7 @@ impl IcebergTask {
             .collect())
     }
 
+    /// Adds a table to `tables`, if the table exists.
     async fn open_table(&mut self, name: &str) -> Result<()> {
         let catalog = self.catalog.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
         let table = Table::open(name, catalog, &self.config, &self.context).await?;
@@ -347,7 +355,7 @@ impl IcebergTask {
         Ok(())
     }
 
-    /// Opens a table for its first record. A delete does not create one.
+    /// Opens a table for its first record, and creates the table if that is enabled. A delete does not create a table.
     async fn open_or_create(
         &mut self,
         name: &str,
@@ -359,6 +367,7 @@ impl IcebergTask {
         let Some(catalog) = self.catalog.as_mut().filter(|_| !self.tables.contains_key(name)) else {
             return Ok(());
         };
+
         if !self.config.boolean("iceberg.tables.auto-create-enabled") {
             let kind = if self.routes.is_empty() { ErrorKind::Data } else { ErrorKind::Fatal };
             return Err(Error::new(
@@ -366,6 +375,7 @@ impl IcebergTask {
                 "the table does not exist; create it, or set iceberg.tables.auto-create-enabled=true",
             ));
         }
+
         if operation != Operation::Delete {
             table::create(name, &record.record.value, later, catalog, &self.config).await?;
             self.open_table(name).await?;
@@ -376,10 +386,12 @@ impl IcebergTask {
         Ok(())
     }
 
-    /// `later` are the next records for the same tables, which help to choose the types of new columns.
+    /// Buffers a record in each of its tables. `later` are the next records for the same tables, which help to choose
+    /// the types of new columns.
     async fn add(&mut self, record: &SinkRecord, later: &[SinkRecord]) -> Result<()> {
         let value = &record.record.value.value;
         let Some(operation) = self.mode.operation(value)? else { return Ok(()) };
+
         let extended;
         let record = match &mut self.added_columns {
             Some(columns) => {
@@ -388,6 +400,7 @@ impl IcebergTask {
             }
             None => record,
         };
+
         // A tombstone cannot be routed, but a delete just before it has already removed the row.
         if self.route_field.is_some() {
             let previous = self.last_deletes.remove(&record.origin);
@@ -399,6 +412,7 @@ impl IcebergTask {
                     .insert(record.origin.clone(), (record.offset, record.record.key.value.clone()));
             }
         }
+
         let targets = self.targets(record)?;
         if targets.is_empty() {
             self.config.warnings().warn(
@@ -409,6 +423,7 @@ impl IcebergTask {
                 ),
             );
         }
+
         for name in targets.iter().map(|name| &**name) {
             if !self.tables.contains_key(name) {
                 Box::pin(self.open_or_create(name, record, later, operation))
@@ -419,23 +434,25 @@ impl IcebergTask {
                 table.add(record, later, operation, catalog).await.map_err(|error| error.within(name))?;
             }
         }
+
         self.due.get_or_insert_with(|| {
             Instant::now() + commit_interval(&self.config).min(Duration::from_secs(86_400))
         });
         Ok(())
     }
 
-    /// Adds the first `count` records, which are of one partition, from the offset `taken` on, and advances that.
-    async fn add_run(&mut self, records: &[SinkRecord], count: usize, taken: &mut i64) -> Result<()> {
+    /// Adds the first `count` records, which belong to one partition. Skips those below `next_offset`, and advances
+    /// `next_offset` past each record.
+    async fn add_run(&mut self, records: &[SinkRecord], count: usize, next_offset: &mut i64) -> Result<()> {
         for (index, record) in records[..count].iter().enumerate() {
-            if record.offset < *taken {
+            if record.offset < *next_offset {
                 continue;
             }
             let later = if self.route_field.is_none() { &records[index + 1..] } else { &[] };
             if let Err(error) = self.add(record, later).await {
                 Box::pin(self.reject(record, error)).await?;
             }
-            *taken = record.offset + 1;
+            *next_offset = record.offset + 1;
         }
         Ok(())
     }
@@ -447,13 +464,15 @@ impl IcebergTask {
             return Err(error);
         }
         if let Err(error) = self.context.report(record, error).await {
-            // The records before it are not held up by its failure.
+            // The task is about to fail, so the records before this one are committed first.
             self.due = Some(Instant::now());
             return self.commit_if_due().await.and(Err(error));
         }
         Ok(())
     }
 
+    /// Checks on earlier commits and on upkeep, and commits all tables if the interval has passed or the buffer is
+    /// full.
     async fn commit_if_due(&mut self) -> Result<()> {
         let is_due = self.due.is_some_and(|due| Instant::now() >= due)
             || self.kept_bytes() >= self.config.size("iceberg.buffer.bytes");
@@ -464,6 +483,7 @@ impl IcebergTask {
             }
             table.poll_upkeep(catalog).await;
         }
+
         if !is_due {
             return Ok(());
         }
@@ -472,6 +492,7 @@ impl IcebergTask {
                 .await
                 .map_err(|error| error.within(format!("cannot commit to {name}")))?;
         }
+
         self.due = None;
         self.context.request_commit();
         Ok(())
@@ -492,6 +513,7 @@ impl SinkTask for IcebergTask {
             context,
             ..Self::default()
         };
+
         for name in config.list("iceberg.tables") {
             self.open_table(name).await.map_err(|error| error.within(name))?;
         }
@@ -503,9 +525,9 @@ impl SinkTask for IcebergTask {
         // The records of a partition are adjacent, so its offset is looked up and stored once.
         for run in records.chunk_by(|record, next| record.origin == next.origin) {
             let origin = &run[0].origin;
-            let mut taken = self.taken.get(origin).copied().unwrap_or(i64::MIN);
-            let result = self.add_run(rest, run.len(), &mut taken).await;
-            self.taken.insert(origin.clone(), taken);
+            let mut next_offset = self.next_offset.get(origin).copied().unwrap_or(i64::MIN);
+            let result = self.add_run(rest, run.len(), &mut next_offset).await;
+            self.next_offset.insert(origin.clone(), next_offset);
             result?;
             rest = &rest[run.len()..];
         }
@@ -557,6 +579,7 @@ impl SinkTask for IcebergTask {
     }
 
     async fn pre_commit(&mut self, mut offsets: SinkOffsets) -> Result<SinkOffsets> {
+        // A partition's committed offset stays at the first record that a restarted task would need again.
         let deletes = self.last_deletes.iter().map(|(partition, (offset, _))| (partition, *offset));
         for (partition, first) in self.tables.values().flat_map(Table::unconfirmed).chain(deletes) {
             offsets.entry(partition.clone()).and_modify(|offset| *offset = first.min(*offset));
@@ -566,7 +589,7 @@ impl SinkTask for IcebergTask {
 
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
         self.last_deletes.retain(|partition, _| !partitions.contains(partition));
-        self.taken.retain(|partition, _| !partitions.contains(partition));
+        self.next_offset.retain(|partition, _| !partitions.contains(partition));
         self.tables.values_mut().for_each(|table| table.forget(partitions));
         Ok(())
     }

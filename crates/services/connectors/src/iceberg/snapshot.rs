@@ -37,7 +37,7 @@ pub(super) async fn current_manifests(store: &Files<'_>) -> Result<Vec<ManifestF
     Ok(manifests)
 }
 
-/// Stores the manifests of records and their list, and returns the commit's updates.
+/// Stores the manifests of the added files and the manifest list, and returns the commit's updates.
 pub(super) async fn prepare(
     added: &[&NewFiles],
     offsets: &Offsets,
@@ -52,20 +52,23 @@ pub(super) async fn prepare(
             snapshot.changes.add_file(file, new.schema.clone(), spec.clone());
         }
     }
+
     let has = |content| added.iter().any(|new| new.content == content);
     let operation = match (has(ManifestContentType::Data), has(ManifestContentType::Deletes)) {
         (_, false) => "append",
         (true, true) => "overwrite",
         (false, true) => "delete",
     };
+
     let stored_offsets = offsets.update(Some(snapshot.id), Some(snapshot.sequence));
     let mut updates = snapshot.finish(operation, vec![offsets.summary()], attempts, store).await?;
     updates.push(stored_offsets);
     Ok(updates)
 }
 
-/// The attempts at one commit. The snapshot that succeeds names the manifest lists of the others, so that their
-/// files expire with it. To delete them at once would corrupt the table if a refusal were false.
+/// The attempts at one commit. The snapshot that succeeds names the manifest lists of the refused attempts, so that
+/// their files expire with that snapshot. Deleting those files at once would corrupt the table if a refusal were
+/// false.
 #[derive(Default)]
 pub(super) struct Attempts {
     lists: Vec<String>,
@@ -91,7 +94,8 @@ impl NewSnapshot {
         }
     }
 
-    /// Stores the manifest list, and returns the updates that make it current. `entries` go into the summary.
+    /// Stores the manifest list, and returns the updates that make this snapshot current. `entries` go into the
+    /// summary.
     pub(super) async fn finish(
         self,
         operation: &str,
@@ -114,6 +118,8 @@ impl NewSnapshot {
         }
         attempts.lists.push(list.location().to_owned());
         add_totals(&mut summary, history.current.as_ref().map(Snapshot::summary));
+
+        // A snapshot must not be older than the table's last change, even if the clocks of two writers differ.
         let time =
             jiff::Timestamp::now().as_millisecond().max(metadata["last-updated-ms"].as_i64().unwrap_or(0));
         let mut snapshot = json!({
@@ -123,6 +129,7 @@ impl NewSnapshot {
         if let Some(parent) = history.current_id() {
             snapshot["parent-snapshot-id"] = parent.into();
         }
+
         // The branch keeps its retention settings.
         let mut branch = Json::from(metadata["refs"]["main"].as_object().cloned().unwrap_or_default());
         branch["action"] = "set-snapshot-ref".into();
@@ -133,6 +140,8 @@ impl NewSnapshot {
     }
 }
 
+/// Adds the `total-*` counts to a summary, from its changes and the parent's totals. A total that the parent lacks
+/// stays unknown.
 fn add_totals(summary: &mut Json, parent: Option<Json>) {
     let number = |text: &Json| text.as_str()?.parse::<u64>().ok();
     for name in

@@ -28,12 +28,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("iceberg.catalog.adls.connection-string.*", Type::Password, "The URL of an account's Blob endpoint. It needs a token or a key.").null(),
 ];
 
-/// What selects a store.
+/// The part of a file's location that selects its object store.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Bucket {
     scheme: String,
     name: String,
-    /// The index of its storage credential.
+    /// The index of the bucket's credential in [`Loaded::credentials`].
     credential: Option<usize>,
 }
 
@@ -47,7 +47,9 @@ pub(super) fn locate<'a>(table: &Loaded, location: &'a str) -> (Bucket, &'a str)
     let rest = rest.trim_start_matches('/');
     let (bucket, name) =
         if scheme == "file" { ("", rest) } else { rest.split_once('/').unwrap_or((rest, "")) };
-    // A catalog may spell a prefix with another scheme, such as s3a, so the last one serves if none matches.
+
+    // The credential with the longest matching prefix applies. A catalog may spell a prefix with another scheme, such
+    // as s3a, so the last credential serves if none matches.
     let credential = (0..table.credentials.len()).max_by_key(|index| {
         let prefix = &table.credentials[*index].prefix;
         location.starts_with(prefix).then_some(prefix.len())
@@ -59,7 +61,7 @@ pub(super) fn locate<'a>(table: &Loaded, location: &'a str) -> (Bucket, &'a str)
 pub(super) struct Access<'a> {
     catalog: &'a Catalog,
     bucket: &'a Bucket,
-    /// What the catalog has returned with the table.
+    /// The settings and credentials that the catalog has returned with the table.
     vended: Properties,
 }
 
@@ -72,12 +74,14 @@ impl<'a> Access<'a> {
         Self { catalog, bucket, vended }
     }
 
+    /// Returns a setting. The value that came with the table takes precedence.
     fn get(&self, name: &str) -> Option<&str> {
         let value = self.vended.get(name).or(self.catalog.settings.get(name));
         value.map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// The catalog may know the store under another address than the worker.
+    /// Returns a setting about the store's address. Here the connector's value takes precedence, because the catalog
+    /// may know the store under another address than the worker.
     fn address(&self, name: &str) -> Option<&str> {
         self.catalog.settings.get(name).map(String::as_str).or(self.get(name))
     }
@@ -104,7 +108,7 @@ impl<'a> Access<'a> {
         if config.originals().contains_key(REMOTE_SIGNING) {
             return config.boolean(REMOTE_SIGNING);
         }
-        // An older connector may depend on the worker's own credentials.
+        // A connector created before 1.1 may depend on the worker's own credentials.
         self.offers_signer() && self.get("s3.access-key-id").is_none() && config.created_by() >= Release::V1_1
     }
 
@@ -132,19 +136,23 @@ impl<'a> Access<'a> {
         options.endpoint = self.address("s3.endpoint").map(str::to_owned);
         options.is_virtual_hosted =
             self.address("s3.path-style-access").is_some_and(|value| value.eq_ignore_ascii_case("false"));
-        // The parts of a key must not come from both the table and the connector.
+
+        // An access key's id, secret and token must all come from the table, or all from the connector.
         let is_vended = self.vended.contains_key("s3.access-key-id");
         let source = if is_vended { &self.vended } else { &self.catalog.settings };
         let [id, secret, token] = ["s3.access-key-id", "s3.secret-access-key", "s3.session-token"]
             .map(|name| source.get(name).map_or("", String::as_str));
         options.access_key = AccessKey::parse(id, secret, token).map_err(unusable)?;
-        // A signer authorizes a request by its URL, which a bulk delete does not name its objects in.
+
+        // Bulk deletes are off, because a signer authorizes a request by its URL, and the URL of a bulk delete does
+        // not name the objects.
         let mut builder = options.builder().map_err(unusable)?.with_disable_bulk_delete(true);
         if let Some(region) =
             self.get("client.region").or(self.get("s3.region")).or(aws_login::region(config))
         {
             builder = builder.with_region(region);
         }
+
         if self.uses_signer() {
             let region = builder.get_config_value(&AmazonS3ConfigKey::Region);
             builder = builder.with_skip_signature(true).with_http_connector(self.signer(region)?);
@@ -163,6 +171,7 @@ impl<'a> Access<'a> {
         } else {
             format!("{}/{}", base.trim_end_matches('/'), endpoint.trim_start_matches('/'))
         };
+
         let mut catalog = self.catalog.clone();
         if let Some(token) = self.vended.get("token") {
             catalog.token = Some(token.clone());
@@ -171,12 +180,14 @@ impl<'a> Access<'a> {
         Ok(RemoteSigner::new(catalog, client, url, region.unwrap_or_else(|| "us-east-1".to_owned())))
     }
 
+    /// Adds the server-side encryption that the table names, or else the connector.
     fn encrypted(&self, builder: AmazonS3Builder) -> Result<AmazonS3Builder> {
         let chosen = [&self.vended, &self.catalog.settings].into_iter().find_map(|source| {
             let kind = source.get("s3.sse.type")?.trim().to_ascii_lowercase();
             (!kind.is_empty() && kind != "none").then_some(kind)
         });
         let Some(kind) = chosen else { return Ok(builder) };
+
         let algorithm = "aws_server_side_encryption".parse().expect("object_store has this key");
         match (&*kind, self.get("s3.sse.key")) {
             ("s3", _) => Ok(builder.with_config(algorithm, "AES256")),
@@ -214,6 +225,7 @@ impl<'a> Access<'a> {
         let account = host.split('.').next().unwrap_or_default();
         let of_account =
             |name: &str| self.get(&format!("{name}.{host}")).or(self.get(&format!("{name}.{account}")));
+
         let mut azure = Azure::default();
         azure.container = container.to_owned();
         azure.account = Some(account.to_owned());
@@ -225,11 +237,14 @@ impl<'a> Access<'a> {
         if azure.endpoint.is_none() && !host.ends_with(".core.windows.net") {
             azure.endpoint = Some(format!("https://{}", host.replacen(".dfs.", ".blob.", 1)));
         }
+
+        // The worker's own identity must not be sent to an endpoint that the catalog or the connector has chosen.
         if azure.endpoint.is_some() && azure.sas_token.is_none() && azure.key.is_none() {
             return Err(Error::config(format!(
                 "the endpoint would receive the worker's token: set iceberg.catalog.adls.sas-token.{account}"
             )));
         }
+
         let builder = object_stores::azure(&azure).map_err(unusable)?;
         Ok(Store::Azure(Box::new(builder.with_retry(retries()).build().map_err(unusable)?)))
     }

@@ -41,41 +41,45 @@ struct Unsettled {
     offsets: std::ops::Range<i64>,
 }
 
+/// One Iceberg table as a sink task sees it: the table's last loaded state, and the changes that wait for a commit.
 pub(super) struct Table {
     name: String,
     connector: String,
     context: SinkTaskContext,
     evolves: bool,
     replaces_columns: bool,
-    /// The last schema of a record that was compared with the columns.
-    compared: Option<connect::SchemaRef>,
-    /// The latest record of a captured table.
-    latest: Option<dropped_columns::Latest>,
+    /// The last record schema that was compared with the columns, for `replace-changed-columns`.
+    compared_schema: Option<connect::SchemaRef>,
+    /// The schema of the latest record of a captured table, which shows the columns that the source has dropped.
+    latest_schema: Option<dropped_columns::Latest>,
     is_cdc: bool,
-    /// `None` if it writes equality deletes.
+    /// The search for the rows to delete by position, or `None` if the sink writes equality deletes.
     replaced: Option<ReplacedRows>,
     has_global_deletes: bool,
     partition_index: PartitionIndex,
     ignores_case: bool,
     release: Release,
+    /// The configured id columns. Empty if the table or the records' keys choose them.
     id_names: Vec<String>,
     placeholders: Placeholders,
     upkeep: Upkeep,
     warnings: Warnings,
     loaded: Loaded,
     loaded_at: Instant,
-    /// The layout of the waiting changes. It follows the table's only while there are none.
+    /// The layout of the waiting changes, which follows the table's current layout only while no change waits.
     layout: Layout,
     id_columns: Option<IdColumns>,
-    /// No partition is empty.
+    /// The uncommitted changes of each Kafka partition. Every entry has at least one change.
     waiting: BTreeMap<TopicPartition, Waiting>,
+    /// The number of changes added so far, which numbers the next one.
     arrivals: u64,
+    /// The memory that the waiting changes take.
     bytes: usize,
-    /// Oldest first.
+    /// The commits that may still turn out to be lost, oldest first.
     unsettled: VecDeque<Unsettled>,
     /// The files of the waiting changes, if an attempt to commit has stored them.
     staged: Vec<NewFiles>,
-    /// The fields without a column that have been reported.
+    /// The fields that have no column, and about which a warning was given.
     unwritten: HashSet<String>,
 }
 
@@ -91,6 +95,7 @@ impl Table {
         Box::pin(upkeep::configure(name, &mut loaded, catalog)).await?;
         let connector = config.originals().get("name").cloned().unwrap_or_default();
         Offsets::read(&loaded, &connector)?.check()?;
+
         let layout = Layout::of(&loaded.metadata)?;
         let is_partitioned = !layout.spec.fields().is_empty();
         if !is_partitioned
@@ -103,6 +108,7 @@ impl Table {
                 "it exists already, and has none. Choose a new table, or add them with another engine",
             );
         }
+
         let id_names = config.originals().get(&format!("iceberg.table.{name}.id-columns"));
         let id_names = id_names.map_or(config.string("iceberg.tables.default-id-columns"), String::as_str);
         Ok(Some(Self {
@@ -115,8 +121,8 @@ impl Table {
             partition_index: PartitionIndex::default(),
             evolves: config.boolean("iceberg.tables.evolve-schema-enabled"),
             replaces_columns: config.boolean("iceberg.tables.replace-changed-columns"),
-            compared: None,
-            latest: None,
+            compared_schema: None,
+            latest_schema: None,
             ignores_case: config.boolean("iceberg.tables.schema-case-insensitive"),
             release: config.created_by(),
             id_names: id_names.split_terminator(',').map(|name| name.trim().to_owned()).collect(),
@@ -143,9 +149,10 @@ impl Table {
         }
         let mut ids = Vec::from_iter(self.layout.schema.identifier_field_ids());
         if ids.is_empty() {
-            let own = Offsets::read(&self.loaded, &self.connector)?.key_columns;
+            let stored = Offsets::read(&self.loaded, &self.connector)?.key_columns;
             let others = Offsets::of_all_connectors(&self.loaded).unwrap_or_default();
-            ids = own.or_else(|| others.into_iter().find_map(|other| other.key_columns)).unwrap_or_default();
+            ids =
+                stored.or_else(|| others.into_iter().find_map(|other| other.key_columns)).unwrap_or_default();
         }
         Ok(ids
             .into_iter()
@@ -162,7 +169,7 @@ impl Table {
         self.waiting.values().flat_map(|waiting| &waiting.changes)
     }
 
-    /// The offsets from which records must be read again after a crash. A partition may have several.
+    /// Returns the offsets from which records must be read again after a crash. A partition may occur several times.
     pub(super) fn unconfirmed(&self) -> impl Iterator<Item = (&TopicPartition, i64)> {
         let buffered = self
             .waiting
@@ -171,7 +178,8 @@ impl Table {
         buffered.chain(self.unsettled.iter().map(|changes| (&changes.partition, changes.offsets.start)))
     }
 
-    /// Checks the commits that are old enough. Returns whether there were any.
+    /// Reloads the table if a commit has passed [`SETTLE_TIME`], or if the table is due for a check for a rollback.
+    /// Returns whether a commit has settled.
     pub(super) async fn settle(&mut self, catalog: &mut Catalog) -> Result<bool> {
         let is_due = self.unsettled.front().is_some_and(|oldest| oldest.since.elapsed() >= SETTLE_TIME);
         if is_due || self.loaded_at.elapsed() >= IDLE_CHECK_INTERVAL {
@@ -187,13 +195,14 @@ impl Table {
         self.upkeep.poll(&self.loaded);
     }
 
-    /// Removes the changes of a partition below `next`, which the table has now.
+    /// Moves a partition's changes below `next`, which the table now has, from the waiting to the unsettled ones.
     fn mark_written(&mut self, partition: TopicPartition, next: i64) {
         let Some(waiting) =
             self.waiting.get_mut(&partition).filter(|waiting| waiting.changes[0].offset < next)
         else {
             return;
         };
+
         let count = waiting.changes.partition_point(|change| change.offset < next);
         let offsets = waiting.changes[0].offset..waiting.changes[count - 1].offset + 1;
         self.bytes -= waiting.remove(count);
@@ -254,7 +263,8 @@ impl Table {
         self.unstage();
     }
 
-    /// Reloads the table, and drops waiting changes that it now has: after a lost response, or from another task.
+    /// Reloads the table, and drops the waiting changes that the table now has: after a commit whose response was
+    /// lost, or from another task. Returns the stored offsets.
     async fn reload(&mut self, catalog: &mut Catalog) -> Result<Offsets> {
         self.loaded_at = Instant::now();
         let loaded = catalog
@@ -270,15 +280,18 @@ impl Table {
             self.warnings.lost(&format!("table {}", self.name), outcome);
             return Err(Error::fatal("the table was dropped"));
         };
+
         let before = std::mem::replace(&mut self.loaded, loaded);
         let has_changed = |name: &str| before.metadata[name] != self.loaded.metadata[name];
         // Another commit may have put an id into a partition for which no delete is staged.
         if has_changed("partition-specs") || has_changed("current-snapshot-id") && !self.can_stage_early() {
             self.unstage();
         }
+
         let stored = Offsets::read(&self.loaded, &self.connector)?;
         self.check_kept(&stored)?;
         self.unsettled.retain(|changes| self.loaded_at < changes.since + SETTLE_TIME);
+
         for partition in self.waiting.keys().cloned().collect::<Vec<_>>() {
             let written = stored.written(&partition, &self.identity(&partition));
             let mut repeated =
@@ -293,6 +306,7 @@ impl Table {
             }
             self.mark_written(partition, written.next);
         }
+
         let layout = Layout::of(&self.loaded.metadata)?;
         if self.waiting.is_empty() {
             self.id_columns.take_if(|_| layout.definition != self.layout.definition);
@@ -309,7 +323,10 @@ impl Table {
     fn would_lose_values(&self, current: &Layout) -> bool {
         let has_dropped_fields = !self.evolves && !self.unwritten.is_empty();
         current.schema.field_id_to_name_map().iter().any(|(id, name)| {
-            self.layout.schema.field_id_by_name(name).map_or(has_dropped_fields, |own| own != *id)
+            self.layout
+                .schema
+                .field_id_by_name(name)
+                .map_or(has_dropped_fields, |waiting_id| waiting_id != *id)
         })
     }
 
@@ -335,6 +352,7 @@ impl Table {
         }
     }
 
+    /// Converts a record's value to a row, and evolves the table's schema first if that is needed and enabled.
     async fn row(
         &mut self,
         data: &SchemaAndValue,
@@ -345,6 +363,7 @@ impl Table {
             let mut converter = table.converter();
             (converter.convert(&data.value, None, &table.layout.columns), converter.unmatched)
         };
+
         let (mut row, mut unmatched) = convert(self);
         if self.evolves && (row.is_err() || unmatched.is_some()) {
             Box::pin(self.evolve(data, later, catalog)).await?;
@@ -356,6 +375,7 @@ impl Table {
                 self.warnings.resolve(&format!("{}.{name}", self.name));
             }
         }
+
         if let (Some(name), Ok(Value::Struct(row)), false) = (&unmatched, &row, self.evolves)
             && row.values().iter().all(Value::is_null)
         {
@@ -363,6 +383,8 @@ impl Table {
                 "no value of the record, such as {name}, has a column; set iceberg.tables.schema-case-insensitive or evolve-schema-enabled"
             )));
         }
+
+        // Each field without a column is reported once. The limit bounds the memory if field names vary without end.
         if let Some(name) =
             unmatched.filter(|name| self.unwritten.len() < 1000 && self.unwritten.insert(name.clone()))
         {
@@ -374,6 +396,7 @@ impl Table {
         row
     }
 
+    /// Converts a record to a change, and buffers the change until the next commit.
     pub(super) async fn add(
         &mut self,
         record: &SinkRecord,
@@ -382,14 +405,13 @@ impl Table {
         catalog: &mut Catalog,
     ) -> Result<()> {
         let SinkRecord { record, origin, offset, .. } = record;
-        if self
-            .waiting
-            .get(origin)
-            .and_then(|waiting| waiting.changes.last())
-            .is_some_and(|last| *offset <= last.offset)
-        {
+
+        // A retried `put` delivers a record again that this table may have buffered already.
+        let last = self.waiting.get(origin).and_then(|waiting| waiting.changes.last());
+        if last.is_some_and(|last| *offset <= last.offset) {
             return Ok(());
         }
+
         let unchanged =
             if operation == Operation::Upsert { self.placeholders.fields(record)? } else { Vec::new() };
         let row = match operation {
@@ -399,6 +421,7 @@ impl Table {
             }
             _ => Some(self.row(&record.value, later, catalog).await?),
         };
+
         if operation != Operation::Append && self.id_columns.is_none() {
             let mut columns =
                 IdColumns::new(&self.id_names, &self.layout, &record.key.value, &self.converter())?;
@@ -415,6 +438,7 @@ impl Table {
         {
             columns.check_within(&record.key.value, &self.converter())?;
         }
+
         let id = self
             .id_columns
             .as_ref()
@@ -436,6 +460,7 @@ impl Table {
         self.bytes += change.bytes;
         self.arrivals += 1;
         self.unstage();
+
         let waiting = match self.waiting.get_mut(origin) {
             Some(waiting) => waiting,
             None => self.waiting.entry(origin.clone()).or_default(),
@@ -447,6 +472,7 @@ impl Table {
         Ok(())
     }
 
+    /// Returns the column indexes of the fields that hold a placeholder. Fails if one of them is an id column.
     fn unchanged_columns(&self, fields: &[&str]) -> Result<Vec<usize>> {
         let mut indexes = Vec::new();
         for name in fields {
@@ -464,10 +490,13 @@ impl Table {
         if self.waiting.is_empty() {
             return Ok(());
         }
-        // Files that no other commit can outdate are written while other tasks have their turns.
+
+        // Files that no other commit can invalidate are written before the table's lock is taken, so that other tasks
+        // do not wait for them.
         if self.staged.is_empty() && self.can_stage_early() {
             self.reload_and_stage(catalog).await?;
         }
+
         let mut attempts = Attempts::default();
         for attempt in 0..CONFLICTS_MAX {
             let turn = catalog.turn(&self.name).await;
@@ -479,6 +508,7 @@ impl Table {
                 self.add_unpartitioned_spec(turn, catalog).await?;
                 continue;
             }
+
             let ends: Vec<_> = self
                 .waiting
                 .iter()
@@ -486,13 +516,17 @@ impl Table {
                     Some((partition.clone(), waiting.changes.last()?.offset + 1))
                 })
                 .collect();
-            ends.iter()
-                .for_each(|(partition, next)| offsets.advance(partition, &self.identity(partition), *next));
+            for (partition, next) in &ends {
+                offsets.advance(partition, &self.identity(partition), *next);
+            }
             let mut updates = self.prepare_snapshot(&offsets, &mut attempts, catalog).await?;
             updates.extend(self.upkeep.claim(&self.loaded));
             let requirements = snapshot::unchanged(&self.loaded);
+
             if catalog.commit_in(turn, &self.name, requirements.into(), updates.into()).await? {
-                ends.into_iter().for_each(|(partition, next)| self.mark_written(partition, next));
+                for (partition, next) in ends {
+                    self.mark_written(partition, next);
+                }
                 return self.reload(catalog).await.map(drop);
             }
             back_off(attempt).await;

@@ -1,4 +1,5 @@
-//! Iceberg's schemas, which stay JSON so that what is unknown here survives an evolution.
+//! Infers, reads and evolves Iceberg's schemas. They stay JSON, so that members that are unknown here survive an
+//! evolution.
 
 use connect::data::Kind;
 use connect::{Release, Schema, Value};
@@ -12,7 +13,7 @@ pub(super) const FIELD_ID: &str = "iceberg.field.id";
 /// The parameter with the name of a type that Connect lacks. Times and timestamps are microseconds in an INT64.
 pub(super) const ICEBERG_TYPE: &str = "iceberg.type";
 
-/// Begins the `doc` of a column that could not have its field's name, which follows.
+/// The prefix of the `doc` of a column that could not have its field's name. The field's name follows the prefix.
 const FIELD_DOC: &str = "From the field ";
 /// Spark refuses to read a column that has the name of one of its metadata columns.
 const RESERVED_NAMES: [&str; 7] =
@@ -39,7 +40,7 @@ impl NameMatcher<'_> {
         original_name(column) == Some(field) || self.matches(field, name, &column["id"].to_string())
     }
 
-    /// Returns the index of a field's column. One with exactly its name comes first.
+    /// Returns the index of a field's column. A column with exactly the field's name is preferred.
     pub(super) fn position(&self, field: &str, columns: &[Json]) -> Option<usize> {
         let matching = columns.iter().enumerate().filter(|(_, column)| self.is_column_of(field, column));
         let is_inexact = |column: &Json| column["name"] != field && original_name(column) != Some(field);
@@ -51,13 +52,13 @@ impl NameMatcher<'_> {
     }
 }
 
-/// Returns the name of a column's field, if the column could not have it.
+/// Returns the name of a column's field, if the column had to take another name.
 fn original_name(column: &Json) -> Option<&str> {
     let name = column["doc"].as_str()?.strip_prefix(FIELD_DOC)?;
     (column["name"].as_str()?.trim_end_matches('_') == name.trim_end_matches('_')).then_some(name)
 }
 
-/// Lets the columns that could not have their fields' names take those fields.
+/// Adds the original field name as an alias of each column that had to take another name.
 pub(super) fn add_original_names(kind: &Json, aliases: &mut Aliases) {
     for field in fields(kind) {
         if let Some(name) = original_name(field) {
@@ -129,7 +130,8 @@ pub(super) fn members(value: &Value) -> Vec<(String, Option<&Schema>, &Value)> {
     }
 }
 
-/// Makes each `long` above the field id `last_old_id` a `double` if a schemaless value has a number with a decimal point there.
+/// Turns each `long` whose field id is above `last_old_id` into a `double`, if the schemaless `value` has a
+/// floating-point number in that place.
 pub(super) fn widen_new_integers(kind: &mut Json, value: &Value, last_old_id: i64) {
     let widen = |id: Option<i64>, kind: &mut Json, value: &Value| {
         if !matches!(value, Value::Float64(_)) {
@@ -156,7 +158,7 @@ pub(super) fn widen_new_integers(kind: &mut Json, value: &Value, last_old_id: i6
     }
 }
 
-/// Creates and extends types.
+/// Creates and extends Iceberg types, and assigns their field ids.
 pub(super) struct Evolution<'a> {
     /// The highest field id in use.
     pub(super) last_id: i64,
@@ -173,7 +175,8 @@ impl Evolution<'_> {
         self.last_id
     }
 
-    /// The type for a value, or `None` if it has no schema and shows none, as an empty list does.
+    /// Returns the Iceberg type for a value, or `None` if the value has no schema and does not show a type, like an
+    /// empty list.
     pub(super) fn infer(&mut self, schema: Option<&Schema>, value: &Value) -> Option<Json> {
         if let Some(schema) = schema {
             return self.of_schema(schema);
@@ -184,10 +187,12 @@ impl Evolution<'_> {
             Value::Array(items) => {
                 let fraction = items.iter().find(|item| matches!(item, Value::Float64(_)));
                 let mut kind = fraction.into_iter().chain(items).find_map(|item| self.infer(None, item))?;
-                items.iter().for_each(|item| self.extend(&mut kind, None, item));
+                for item in items {
+                    self.extend(&mut kind, None, item);
+                }
                 Some(self.list(kind))
             }
-            // Later values may be larger.
+            // A schemaless number gets the widest type, because later values may be larger.
             Value::Int8(_) | Value::Int16(_) | Value::Int32(_) => Some("long".into()),
             Value::Float32(_) => Some("double".into()),
             scalar => self.of_schema(&file_schema_of(scalar)),
@@ -255,25 +260,28 @@ impl Evolution<'_> {
         )
     }
 
-    /// Adds a column, unless its type is unknown. Underscores follow a name that Spark would refuse: it ignores letter case.
+    /// Adds a column, unless its type is unknown. Underscores are appended to a name that Spark would refuse: a
+    /// reserved name, or one that differs from another column's only in letter case.
     fn push_field(&mut self, fields: &mut Vec<Json>, name: &str, schema: Option<&Schema>, value: &Value) {
         let Some(mut field) = self.field(name, schema, value) else { return };
-        let is_taken = |own: &str| {
+        let is_taken = |column_name: &str| {
             let others = fields.iter().filter_map(|field| field["name"].as_str());
-            others.chain(RESERVED_NAMES).any(|other| other.eq_ignore_ascii_case(own))
+            others.chain(RESERVED_NAMES).any(|other| other.eq_ignore_ascii_case(column_name))
         };
-        let mut own = name.to_owned();
-        while self.release >= Release::V1_2 && is_taken(&own) {
-            own.push('_');
+        let mut column_name = name.to_owned();
+        while self.release >= Release::V1_2 && is_taken(&column_name) {
+            column_name.push('_');
             field["doc"] = format!("{FIELD_DOC}{name}").into();
         }
-        field["name"] = own.into();
+        field["name"] = column_name.into();
         fields.push(field);
     }
 
     fn structure(&mut self, members: Vec<(String, Option<&Schema>, &Value)>) -> Option<Json> {
         let mut fields = Vec::new();
-        members.iter().for_each(|(name, schema, value)| self.push_field(&mut fields, name, *schema, value));
+        for (name, schema, value) in &members {
+            self.push_field(&mut fields, name, *schema, value);
+        }
         (!fields.is_empty()).then(|| json!({"type": "struct", "fields": fields}))
     }
 
@@ -303,22 +311,29 @@ impl Evolution<'_> {
             (Some("list"), Value::Array(items)) => {
                 let schema =
                     inner.and_then(|inner| if let Kind::Array(item) = inner { Some(&**item) } else { None });
-                items.iter().for_each(|item| self.extend(&mut kind["element"], schema, item));
+                for item in items {
+                    self.extend(&mut kind["element"], schema, item);
+                }
             }
             (Some("map"), Value::Map(map)) => {
                 let schema = inner
                     .and_then(|inner| if let Kind::Map(_, value) = inner { Some(&**value) } else { None });
-                map.values().for_each(|item| self.extend(&mut kind["value"], schema, item));
+                for item in map.values() {
+                    self.extend(&mut kind["value"], schema, item);
+                }
             }
             (Some("struct"), Value::Map(_) | Value::Struct(_)) => {
                 let (members, names) = (members(value), self.names);
                 let Some(fields) = kind["fields"].as_array_mut() else { return };
+
+                // A required column becomes optional if this value has nothing for it.
                 for field in fields.iter_mut().filter(|field| field["required"] == true) {
                     field["required"] = members
                         .iter()
                         .any(|(name, _, value)| names.is_column_of(name, field) && !value.is_null())
                         .into();
                 }
+
                 for (name, schema, value) in members {
                     match names.position(&name, fields) {
                         Some(index) => self.extend(&mut fields[index]["type"], schema, value),

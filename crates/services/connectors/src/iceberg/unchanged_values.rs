@@ -1,7 +1,8 @@
 //! Restores the large (TOAST) values that PostgreSQL leaves out of an update, from the row's earlier version.
 //!
-//! That version is a waiting change, or else the row with this id in the data file with the highest sequence number. Delete files need not be
-//! read: a merge applies all deletes up to its own sequence number, so an outdated row never has a higher one than its successor.
+//! The earlier version is a waiting change, or else the row with the same id in the data file with the highest
+//! sequence number. Delete files need not be read: a merge applies all deletes up to its own sequence number, so an
+//! outdated row never has a higher sequence number than its successor.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -19,7 +20,7 @@ use crate::common::cdc::types::is_placeholder;
 
 pub(super) const ADVICE: &str = "give the source table REPLICA IDENTITY FULL";
 
-/// Finds the fields that a record lacks.
+/// Finds the fields of a record that hold the placeholder for an unchanged value.
 pub(super) struct Placeholders {
     text: String,
     are_restored: bool,
@@ -33,7 +34,7 @@ impl Placeholders {
         }
     }
 
-    /// Returns their names, or an error if they cannot be restored.
+    /// Returns the names of the fields that hold the placeholder, or an error if their values cannot be restored.
     pub(super) fn fields<'a>(&self, record: &'a ConnectRecord) -> Result<Vec<&'a str>> {
         let is_missing = |value: &Value| is_placeholder(value, &self.text);
         let names: Vec<_> = match &record.value.value {
@@ -50,10 +51,12 @@ impl Placeholders {
         if names.is_empty() {
             return Ok(names);
         }
+
         if !self.are_restored {
             return Err(Error::data(format!("the update lacks an unchanged large value; {ADVICE}")));
         }
-        // The old key is in another partition, whose task may have deleted or replaced that row.
+        // After a change of key, the earlier version is under the old key. That key is in another partition, whose
+        // task may have deleted or replaced the row.
         if record.headers.last("__debezium.oldkey").is_some() {
             return Err(Error::data(format!(
                 "the row's key has changed, and the event lacks the large value of {}; {ADVICE}",
@@ -94,9 +97,9 @@ impl<'a> IncompleteRows<'a> {
     }
 
     /// Takes values from a waiting version of a row. The versions must come newest first.
-    pub(super) fn fill_from_change(&mut self, id: &'a Value, version: &Value, its_missing: &[usize]) {
+    pub(super) fn fill_from_change(&mut self, id: &'a Value, version: &Value, missing_in_version: &[usize]) {
         let Some(row) = self.rows.get_mut(values(id)).filter(|_| !version.is_null()) else { return };
-        for index in row.missing.extract_if(.., |index| !its_missing.contains(index)) {
+        for index in row.missing.extract_if(.., |index| !missing_in_version.contains(index)) {
             row.values[index] = values(version)[index].clone();
         }
     }
@@ -111,6 +114,7 @@ impl<'a> IncompleteRows<'a> {
         if self.wanted().next().is_none() {
             return Ok(());
         }
+
         let first_column = ids.schema.as_struct().fields()[0].id;
         let mut data_files = Inventory::data_files(first_column, &layout.schema, files).await?;
         data_files.sort_by_key(|file| Reverse(file.sequence()));
@@ -126,11 +130,12 @@ impl<'a> IncompleteRows<'a> {
         Ok(())
     }
 
+    /// Returns the ids of the rows that still lack a value.
     fn wanted(&self) -> impl Iterator<Item = &'a [Value]> {
         self.rows.iter().filter(|(_, row)| !row.missing.is_empty()).map(|(id, _)| *id)
     }
 
-    /// Returns the positions and the ids of the wanted rows in a file, in its order.
+    /// Returns the positions and the ids of the wanted rows in a file, by ascending position.
     async fn find(
         &self,
         file: &File,
@@ -156,6 +161,7 @@ impl<'a> IncompleteRows<'a> {
         Ok(found)
     }
 
+    /// Reads the missing columns of the `found` rows from a file.
     async fn fill_from_file(
         &mut self,
         file: &File,
@@ -169,6 +175,7 @@ impl<'a> IncompleteRows<'a> {
         let schema = spec::Schema::builder().with_fields(fields).build().map_err(failed)?;
         let columns: Vec<_> = layout.columns.fields().iter().map(|(_, column)| column).collect();
         let positions: Vec<_> = found.iter().map(|(position, _)| *position).collect();
+
         let mut reader = Reader::open_rows(file, &schema, &positions, files).await?;
         while let Some((first, batch)) = reader.next().await? {
             for (index, (_, id)) in found[first..][..batch.num_rows()].iter().enumerate() {
@@ -180,6 +187,7 @@ impl<'a> IncompleteRows<'a> {
                 }
             }
         }
+
         for (_, id) in found {
             self.rows.get_mut(id).expect("it was found by this id").missing.clear();
         }

@@ -41,7 +41,7 @@ pub(super) use plan::{Activity, Content, File, Partition};
 pub(super) use reader::Reader;
 pub(super) use settings::{EMPTY_TABLES, HISTORY, SETTING, add_defaults, configure};
 
-/// The pause between rounds. It doubles with each failure, up to about an hour.
+/// The pause between rounds, which doubles with each failure, up to about an hour.
 const PAUSE: Duration = Duration::from_secs(1);
 const DOUBLINGS_MAX: u32 = 12;
 
@@ -49,14 +49,14 @@ const DOUBLINGS_MAX: u32 = 12;
 pub(super) struct Upkeep {
     setting: Option<bool>,
     lease: Lease,
-    /// A running round holds the lock.
-    keeper: Arc<tokio::sync::Mutex<Keeper>>,
+    /// The state that rounds share. A running round holds the lock.
+    runner: Arc<tokio::sync::Mutex<RoundRunner>>,
     round: Option<JoinHandle<()>>,
     /// The snapshot and the activity for which the last round started.
     seen: Option<(Option<i64>, Activity)>,
     /// The table's last metadata file that the task has seen.
     metadata_location: String,
-    /// Its log, if the task was in charge then.
+    /// The metadata log in that file, if this task was in charge of upkeep when it saw the file.
     metadata_log: Option<Json>,
 }
 
@@ -65,7 +65,7 @@ impl Upkeep {
         Self {
             setting: settings::setting(&catalog.config),
             lease: Lease::new(&catalog.config),
-            keeper: Arc::new(Keeper::new(name, table, catalog).into()),
+            runner: Arc::new(RoundRunner::new(name, table, catalog).into()),
             round: None,
             seen: None,
             metadata_location: String::new(),
@@ -81,11 +81,13 @@ impl Upkeep {
         self.is_enabled(table) && self.lease.is_held(&table.metadata)
     }
 
-    /// This does not wait for a round: only memory has the names of the files, so a kill would leave them behind.
+    /// Deletes the metadata files that have left the table's metadata log since the last call. This does not wait for
+    /// a round: only memory has the names of the files, so a kill would leave the files behind.
     pub(super) async fn delete_metadata_files(&mut self, table: &Loaded, catalog: &Catalog) -> Result<()> {
         if self.metadata_location == table.metadata_location {
             return Ok(());
         }
+
         self.metadata_location.clone_from(&table.metadata_location);
         let log = self.is_in_charge(table).then(|| table.metadata["metadata-log"].clone());
         let Some(earlier_log) = std::mem::replace(&mut self.metadata_log, log) else { return Ok(()) };
@@ -102,21 +104,22 @@ impl Upkeep {
 
     /// Starts a round if there may be work for this task.
     pub(super) fn poll(&mut self, table: &Loaded) {
-        let Ok(mut keeper) = self.keeper.clone().try_lock_owned() else { return };
-        if Instant::now() < keeper.next_round {
+        let Ok(mut runner) = self.runner.clone().try_lock_owned() else { return };
+        if Instant::now() < runner.next_round {
             return;
         }
-        keeper.next_round = Instant::now() + PAUSE;
+        runner.next_round = Instant::now() + PAUSE;
         if !self.is_in_charge(table) {
             return;
         }
+
         let last_write = table.history.lineage().find(|link| link.author != Author::Upkeep);
         let activity =
             Activity::after(now_ms().saturating_sub(last_write.map_or(0, |link| link.timestamp_ms)));
         let state = Some((table.history.current_id(), activity));
-        if state != self.seen || keeper.progress == Progress::Unfinished {
+        if state != self.seen || runner.progress == Progress::Unfinished {
             self.seen = state;
-            self.round = Some(tokio::spawn(async move { keeper.run(activity).await }));
+            self.round = Some(tokio::spawn(async move { runner.run(activity).await }));
         }
     }
 }
@@ -136,7 +139,7 @@ pub(super) enum Progress {
     Done,
 }
 
-/// The table in its catalog.
+/// The table that upkeep works on, and the catalog that has the table.
 struct Target {
     name: String,
     uuid: Json,
@@ -144,7 +147,8 @@ struct Target {
 }
 
 impl Target {
-    /// Fails after a rollback that a connector has yet to recover from, because upkeep would erase its traces.
+    /// Loads the table. Fails after a rollback that a connector has yet to recover from, because upkeep would erase
+    /// the traces of the rollback.
     async fn load(&mut self) -> Result<Loaded> {
         let table =
             self.catalog.load(&self.name).await?.filter(|table| table.metadata["table-uuid"] == self.uuid);
@@ -165,8 +169,8 @@ impl Target {
     }
 }
 
-/// What lasts from one round to the next.
-pub(super) struct Keeper {
+/// Runs the rounds of one table, and keeps the state that lasts from one round to the next.
+pub(super) struct RoundRunner {
     target: Target,
     compaction: Compaction,
     expiry: Expiry,
@@ -175,7 +179,7 @@ pub(super) struct Keeper {
     next_round: Instant,
 }
 
-impl Keeper {
+impl RoundRunner {
     pub(super) fn new(name: &str, table: &Loaded, catalog: &Catalog) -> Self {
         Self {
             target: Target {
@@ -191,7 +195,8 @@ impl Keeper {
         }
     }
 
-    /// A failure never stops the sink.
+    /// Runs one round. A failure never stops the sink: it delays the next round, and is a warning from the second time
+    /// on.
     async fn run(&mut self, activity: Activity) {
         let subject = format!("upkeep of {}", self.target.name);
         match Box::pin(self.round(activity, Instant::now())).await {
@@ -214,7 +219,7 @@ impl Keeper {
 
     pub(super) async fn round(&mut self, activity: Activity, now: Instant) -> Result<Progress> {
         let table = self.target.load().await?;
-        // Each is useful if the other fails.
+        // Compaction and expiry both run even if one of them fails, because each is useful alone.
         let compacted = self.compaction.run(&mut self.target, &table, activity, now).await;
         let expired = self.expiry.run(&mut self.target, &table, activity, now).await;
         Ok(compacted?.min(expired?))

@@ -163,7 +163,7 @@ impl Lake {
             .as_array()
             .unwrap()
             .iter()
-            .find(|one| one["snapshot-id"] == metadata["current-snapshot-id"]);
+            .find(|snapshot| snapshot["snapshot-id"] == metadata["current-snapshot-id"]);
         let list = std::fs::read(current.unwrap()["manifest-list"].as_str().unwrap()).unwrap();
         ManifestList::parse_with_version(&list, FormatVersion::V2).unwrap().entries().to_vec()
     }

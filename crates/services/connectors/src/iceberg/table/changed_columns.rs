@@ -15,7 +15,7 @@ use crate::iceberg::changes::Operation;
 use crate::iceberg::metadata::{elements, typed_schema};
 use crate::iceberg::types::{self, Evolution};
 
-/// Follows the name of a replaced column, before a number if that name is taken.
+/// The suffix that a replaced column gets. A number follows the suffix if that name is taken.
 pub(super) const OLD_SUFFIX: &str = "_old";
 
 fn has_fraction(value: &Value) -> bool {
@@ -24,7 +24,8 @@ fn has_fraction(value: &Value) -> bool {
 
 /// Whether a column cannot hold all values of a declared type, even after a promotion.
 ///
-/// A table may have been created to parse text, so text counts only for a copy of a database's table.
+/// A user may have created a numeric column so that text is parsed into it. Text therefore counts as too wide only if
+/// the table is a copy of a database's table.
 fn is_too_narrow(column: ColumnType, declared: ColumnType, is_copy: bool) -> bool {
     use ColumnType::*;
     let is_integer = matches!(column, Int32 | Int64);
@@ -43,14 +44,15 @@ struct Replacer<'a> {
     evolution: Evolution<'a>,
     /// Whether the table is a copy of a database's table.
     is_copy: bool,
-    /// The field ids of the id columns and of the sources of partitions, which stay.
+    /// The field ids of the columns that are never replaced: the id columns, and the sources of partition fields.
     fixed_ids: Vec<Json>,
     /// The dotted names of the replaced columns.
     replaced: Vec<String>,
 }
 
 impl Replacer<'_> {
-    /// `prefix` is empty, or the dotted name of the struct with a dot.
+    /// Replaces the fields of the struct type `kind` that `value` does not fit. `prefix` is empty, or the dotted name
+    /// of the struct followed by a dot.
     fn replace_fields(&mut self, kind: &mut Json, value: &Value, prefix: &str) {
         let Some(fields) = kind["fields"].as_array_mut() else { return };
         for (name, schema, value) in types::members(value) {
@@ -66,7 +68,8 @@ impl Replacer<'_> {
         }
     }
 
-    /// Only a struct has fields to rename, so it takes care of itself. A list or a map of numbers is replaced as a whole.
+    /// Returns whether a column of the type `kind` must be replaced as a whole, as a list or a map of numbers may be.
+    /// A struct never is: this function replaces the struct's own fields instead.
     fn needs_new_column(
         &mut self,
         kind: &mut Json,
@@ -78,15 +81,17 @@ impl Replacer<'_> {
             Kind::Array(item) | Kind::Map(_, item) => Some(&**item),
             _ => None,
         });
+
         if let Some(name) = kind.as_str() {
             let column = ColumnType::of(&types::schema(kind));
             return match schema {
-                // Those are integers only in memory.
+                // Times and timestamps are integers only in memory, and must not count as integer columns.
                 _ if name.starts_with("time") => false,
                 Some(schema) => is_too_narrow(column, ColumnType::of(schema), self.is_copy),
                 None => has_fraction(value) && matches!(column, ColumnType::Int32 | ColumnType::Int64),
             };
         }
+
         match (kind["type"].as_str(), value) {
             (Some("list"), Value::Array(items)) => {
                 items.iter().any(|item| self.needs_new_column(&mut kind["element"], item_schema, item, path))
@@ -102,16 +107,18 @@ impl Replacer<'_> {
         }
     }
 
+    /// Renames the column at `index`, and appends a column of the type `kind` under the original name.
     fn replace(&mut self, fields: &mut Vec<Json>, index: usize, kind: Json) {
         let name = fields[index]["name"].as_str().unwrap_or_default();
         let is_taken = |name: &String| {
             fields
                 .iter()
-                .any(|field| field["name"].as_str().is_some_and(|own| own.eq_ignore_ascii_case(name)))
+                .any(|field| field["name"].as_str().is_some_and(|other| other.eq_ignore_ascii_case(name)))
         };
         let numbered = (2..).map(|number| format!("{name}{OLD_SUFFIX}{number}"));
         let mut candidates = [format!("{name}{OLD_SUFFIX}")].into_iter().chain(numbered);
         let old_name = candidates.find(|name| !is_taken(name)).expect("the candidates never end");
+
         fields[index]["required"] = false.into();
         let mut new = fields[index].clone();
         fields[index]["name"] = old_name.into();
@@ -139,13 +146,14 @@ impl Table {
     ) -> Result<Value> {
         if let Value::Struct(row) = &record.value.value
             && self
-                .compared
+                .compared_schema
                 .as_ref()
                 .is_none_or(|known| !Arc::ptr_eq(known, row.schema()) && known != row.schema())
         {
             Box::pin(self.replace_changed_columns(record, operation, catalog)).await?;
-            self.compared = Some(row.schema().clone());
+            self.compared_schema = Some(row.schema().clone());
         }
+
         let row = match self.row(&record.value, later, catalog).await {
             Err(error) if error.kind() == ErrorKind::Data => {
                 Box::pin(self.replace_changed_columns(record, operation, catalog)).await?;
@@ -153,6 +161,7 @@ impl Table {
             }
             row => row?,
         };
+
         if self.is_cdc {
             self.watch_dropped_columns(record);
         }
@@ -170,6 +179,7 @@ impl Table {
             Ok(table.with_replaced_columns(record, operation)?.map(|new| (new.definition, new.last_id)))
         };
         self.change_schema(catalog, change).await?;
+
         let until = if self.is_cdc {
             ", until a repair of the captured table has moved them. Then you can drop that column"
         } else {
@@ -184,6 +194,7 @@ impl Table {
         Ok(())
     }
 
+    /// Returns the field ids of the columns that must not be replaced.
     fn fixed_ids(&self, record: &ConnectRecord, operation: Operation) -> Vec<Json> {
         let definition = &self.layout.definition;
         let partition_fields =
@@ -199,7 +210,7 @@ impl Table {
         ids
     }
 
-    /// Returns `None` if no column is to be replaced.
+    /// Returns the table's schema with the columns replaced that the record does not fit, or `None` if there are none.
     fn with_replaced_columns(
         &self,
         record: &ConnectRecord,
@@ -218,16 +229,19 @@ impl Table {
             fixed_ids: self.fixed_ids(record, operation),
             replaced: Vec::new(),
         };
+
         let mut definition = self.layout.definition.clone();
         replacer.replace_fields(&mut definition, &data.value, "");
         let Replacer { mut evolution, replaced, .. } = replacer;
         if replaced.is_empty() {
             return Ok(None);
         }
+
         evolution.extend(&mut definition, data.schema.as_deref(), &data.value);
         if data.schema.is_none() {
             types::widen_new_integers(&mut definition, &data.value, last_id);
         }
+
         // A record that would fail anyway must not change the table.
         typed_schema(&definition)?;
         self.converter().convert(&data.value, None, &types::schema(&definition).into())?;

@@ -1,4 +1,5 @@
-//! Warns of the columns that a captured table no longer has. The sink never drops one, because older snapshots and rows may need it.
+//! Warns of the columns that a captured table no longer has. The sink never drops a column, because older snapshots
+//! and rows may need it.
 
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use connect::{ConnectRecord, SchemaRef, Value};
 use super::Table;
 use super::changed_columns::OLD_SUFFIX;
 
+/// The timestamp and the schema of the newest record seen so far.
 pub(super) struct Latest {
     timestamp: i64,
     schema: SchemaRef,
@@ -17,18 +19,19 @@ fn is_replaced(column: &str) -> bool {
 }
 
 impl Table {
-    /// An older record says nothing of the source's columns: it may be from before one was added.
+    /// Reports dropped columns when the newest record has a new schema. An older record is ignored, because it may be
+    /// from before a column was added.
     pub(super) fn watch_dropped_columns(&mut self, record: &ConnectRecord) {
         let Value::Struct(row) = &record.value.value else { return };
         let timestamp = record.timestamp.unwrap_or(0);
         let schema = row.schema();
-        match &mut self.latest {
+        match &mut self.latest_schema {
             Some(latest) if timestamp < latest.timestamp => {}
             Some(latest) if Arc::ptr_eq(&latest.schema, schema) || latest.schema == *schema => {
                 latest.timestamp = timestamp;
             }
             _ => {
-                self.latest = Some(Latest { timestamp, schema: schema.clone() });
+                self.latest_schema = Some(Latest { timestamp, schema: schema.clone() });
                 self.report_dropped_columns(schema);
             }
         }
@@ -42,6 +45,7 @@ impl Table {
         {
             has_field[index] = true;
         }
+
         for ((name, _), has_field) in columns.fields().iter().zip(has_field) {
             let subject = format!("the unused column {name} of {}", self.name);
             if has_field {

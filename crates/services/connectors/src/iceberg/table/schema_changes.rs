@@ -10,7 +10,7 @@ use crate::iceberg::metadata::{elements, typed_schema, typed_spec};
 use crate::iceberg::types::{self, Aliases, Evolution, NameMatcher};
 use crate::iceberg::{partition, upkeep};
 
-/// Creates a table for its first value.
+/// Creates a table whose schema is inferred from its first value. `later` records help to choose the types of numbers.
 pub(in crate::iceberg) async fn create(
     name: &str,
     first: &SchemaAndValue,
@@ -35,11 +35,13 @@ pub(in crate::iceberg) async fn create(
         evolution.declare(&mut definition, name, schema);
     }
     definition["schema-id"] = 0.into();
+
     let terms = config.originals().get(&format!("iceberg.table.{name}.partition-by"));
     let terms = terms.map_or(config.string("iceberg.tables.default-partition-by"), String::as_str);
     partition::make_sources_temporal(terms, &mut definition, &first.value, config.warnings())?;
     let spec = partition::define(terms, &types::schema(&definition))?;
     typed_spec(&spec, &*typed_schema(&definition)?)?;
+
     let mut properties = config.with_prefix("iceberg.tables.auto-create-props.");
     properties.entry("format-version".to_owned()).or_insert("2".to_owned());
     upkeep::add_defaults(&mut properties, config);
@@ -48,7 +50,8 @@ pub(in crate::iceberg) async fn create(
         .await
 }
 
-/// JSON has one type of number, and Iceberg cannot give a `long` column fractions afterwards. So later records count too.
+/// Turns new `long` columns into `double` if the first or a later schemaless record has a fraction there. JSON has one
+/// type of number, and Iceberg cannot give a `long` column fractions afterwards.
 fn widen_new_columns(
     definition: &mut Json,
     last_old_id: i64,
@@ -81,6 +84,7 @@ impl Table {
         if definition == self.layout.definition {
             return Ok(None);
         }
+
         widen_new_columns(&mut definition, last_id, data, later, release);
         // A record that would fail anyway must not change the table.
         typed_schema(&definition)?;
@@ -98,7 +102,8 @@ impl Table {
         self.change_schema(catalog, |table| table.extended(data, later, release)).await
     }
 
-    /// `change` returns the new schema with its highest field id, or `None` if the current one will do.
+    /// Commits a new schema, and retries after a conflict. `change` returns the new schema with its highest field id,
+    /// or `None` if the current schema will do.
     pub(super) async fn change_schema(
         &mut self,
         catalog: &mut Catalog,
@@ -107,10 +112,13 @@ impl Table {
         if change(self)?.is_none() {
             return Ok(());
         }
+
+        // The waiting rows are committed first, because the layout follows the table's only while none wait.
         self.commit(catalog).await?;
         for attempt in 0..CONFLICTS_MAX {
             self.reload(catalog).await?;
             let Some((mut definition, last_id)) = change(self)? else { return Ok(()) };
+
             let metadata = &self.loaded.metadata;
             definition["schema-id"] = next_id(&metadata["schemas"], "schema-id").into();
             let requirements = json!([
@@ -129,7 +137,8 @@ impl Table {
         Err(Error::retriable("other writers keep changing the table's schema"))
     }
 
-    /// Adds a partition spec without fields, which deletes need to apply to all partitions. It does not become the default.
+    /// Adds a partition spec without fields, which deletes need in order to apply to all partitions. The spec does not
+    /// become the default.
     pub(super) async fn add_unpartitioned_spec(&self, turn: Turn, catalog: &mut Catalog) -> Result<()> {
         let metadata = &self.loaded.metadata;
         let requirements = json!([{"type": "assert-table-uuid", "uuid": metadata["table-uuid"]}]);

@@ -33,7 +33,7 @@ pub(super) fn deletes_by_position(config: &Config) -> bool {
 }
 
 impl Table {
-    /// The waiting changes are no longer those whose files were stored.
+    /// Forgets the staged files and the search for replaced rows, because the waiting changes are no longer the same.
     pub(super) fn unstage(&mut self) {
         self.staged.clear();
         if let Some(replaced) = &mut self.replaced {
@@ -41,7 +41,8 @@ impl Table {
         }
     }
 
-    /// Whether staged files stay right through other commits. Position deletes are not staged, but stored for each attempt.
+    /// Whether staged files stay valid when another writer commits. Position deletes do not matter here: they are not
+    /// staged, but stored anew for each attempt.
     pub(super) fn can_stage_early(&self) -> bool {
         self.replaced.is_some() || self.ids_determine_partition()
     }
@@ -62,7 +63,8 @@ impl Table {
             .await
     }
 
-    /// Falls back to equality deletes if another writer's files cannot be searched.
+    /// Searches the table for the rows that the waiting changes replace. Falls back to equality deletes if another
+    /// writer's files cannot be searched.
     async fn find_replaced_rows(&mut self, catalog: &Catalog) -> Result<()> {
         let (Some(replaced), Some(columns)) = (&mut self.replaced, &self.id_columns) else { return Ok(()) };
         let ids = Vec::from_iter(
@@ -83,14 +85,17 @@ impl Table {
         }
     }
 
-    /// Stores the files of the changes that the table lacks, unless an earlier attempt has.
+    /// Reloads the table, and stores the files of the changes that the table lacks, unless an earlier attempt has
+    /// stored them.
     pub(super) async fn reload_and_stage(&mut self, catalog: &mut Catalog) -> Result<Offsets> {
         let mut offsets = self.reload(catalog).await?;
         if self.waiting.is_empty() {
             return Ok(offsets);
         }
+
         offsets.keep_key_columns(self.id_columns.as_ref().and_then(IdColumns::chosen_by_key))?;
         offsets.has_other_keys |= self.id_columns.as_mut().is_some_and(|ids| *ids.has_other_keys.get_mut());
+
         self.find_replaced_rows(catalog).await?;
         if self.staged.is_empty() && !self.lacks_global_spec()? {
             let mut index = std::mem::take(&mut self.partition_index);
@@ -101,6 +106,7 @@ impl Table {
         Ok(offsets)
     }
 
+    /// Whether global equality deletes are asked for, but the table has no partition spec without fields yet.
     pub(super) fn lacks_global_spec(&self) -> Result<bool> {
         Ok(self.replaced.is_none() && self.has_global_deletes && self.delete_spec()?.is_none())
     }
@@ -129,13 +135,15 @@ impl Table {
             .transpose()
     }
 
-    /// Returns the rows of those `last` changes of their ids that have placeholders, with the values that these stand for.
+    /// Returns the rows that have placeholders, with the values that the placeholders stand for. `last` has the last
+    /// change of each id.
     async fn completed_rows(&self, last: &[&Change], store: &Files<'_>) -> Result<Vec<Value>> {
         let mut rows = IncompleteRows::default();
         for change in last.iter().filter(|change| !change.unchanged.is_empty()) {
             rows.insert(&change.id, &change.row, &change.unchanged);
         }
         let Some(ids) = self.id_columns.as_ref().filter(|_| !rows.is_empty()) else { return Ok(Vec::new()) };
+
         let mut changes: Vec<_> = self.changes().collect();
         changes.sort_by_key(|change| change.arrival);
         for change in changes.into_iter().rev() {
@@ -157,13 +165,10 @@ impl Table {
         let mut changes: Vec<_> = self.changes().collect();
         if let Some(columns) = &self.id_columns {
             changes.sort_by_key(|change| change.arrival);
+            let last_by_id: IndexMap<_, _> = changes.into_iter().map(|change| (&change.id, change)).collect();
             let ids: Vec<_>;
-            (ids, changes) = changes
-                .into_iter()
-                .map(|change| (&change.id, change))
-                .collect::<IndexMap<_, _>>()
-                .into_iter()
-                .unzip();
+            (ids, changes) = last_by_id.into_iter().unzip();
+
             let deletes = match delete_spec {
                 _ if self.replaced.is_some() => Vec::new(),
                 Some(spec) => vec![(spec.clone(), partitioned(&columns.schema, &spec, &ids)?)],
@@ -184,9 +189,10 @@ impl Table {
                 });
             }
         }
+
         let completed = self.completed_rows(&changes, store).await?;
-        let whole = changes.iter().filter(|change| change.unchanged.is_empty()).map(|change| &change.row);
-        let rows: Vec<_> = whole.filter(|row| !row.is_null()).chain(&completed).collect();
+        let complete = changes.iter().filter(|change| change.unchanged.is_empty()).map(|change| &change.row);
+        let rows: Vec<_> = complete.filter(|row| !row.is_null()).chain(&completed).collect();
         let arrays = Vec::from_iter(self.waiting.values().flat_map(|waiting| &waiting.arrays));
         if !rows.is_empty() || !arrays.is_empty() {
             let files = if arrays.is_empty() {

@@ -1,6 +1,7 @@
 //! The changes of one Kafka partition that wait for their commit.
 //!
-//! Appended rows become Arrow arrays while they are still in the CPU's cache, and their memory serves the next ones.
+//! Appended rows become Arrow arrays while they are still in the CPU's cache, and the memory of their values is then
+//! reused for the next rows.
 
 use arrow_array::RecordBatch;
 use connect::{Result, Value};
@@ -8,10 +9,11 @@ use connect::{Result, Value};
 use crate::common::arrays;
 
 const ARRAY_ROWS: usize = 1024;
-/// What a change with an id costs besides its values: its place in a list that doubles, and its entries in the sets of its commit.
+/// The memory that a change with an id takes besides its values: its slot in a vector that grows by doubling, and its
+/// entries in the hash sets of its commit.
 pub(super) const UPSERT_OVERHEAD_BYTES: usize = 2 * size_of::<Change>() + 192;
 
-/// What a record does. Either value may be null.
+/// What one record does to the table. `id` is null for an append, and `row` is null for a delete.
 pub(super) struct Change {
     pub(super) offset: i64,
     pub(super) timestamp: i64,
@@ -29,7 +31,7 @@ pub(super) struct Change {
 
 #[derive(Default)]
 pub(super) struct Waiting {
-    /// In the order of their offsets.
+    /// The changes, in the order of their offsets.
     pub(super) changes: Vec<Change>,
     /// The rows of the first `array_rows` changes.
     pub(super) arrays: Vec<RecordBatch>,
@@ -37,19 +39,22 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// Moves the latest rows to an array, if there are enough. They must be appends to a table without partitions.
+    /// Moves the latest rows into an Arrow batch, if there are enough. The rows must be appends to a table without
+    /// partitions.
     pub(super) fn move_to_array(&mut self, schema: &arrow_schema::SchemaRef) -> Result<()> {
         let latest = &mut self.changes[self.array_rows..];
         if latest.len() >= ARRAY_ROWS {
             self.arrays
                 .push(arrays::batch(schema, &Vec::from_iter(latest.iter().map(|change| &change.row)))?);
-            latest.iter_mut().for_each(|change| change.row = Value::Null);
+            for change in latest {
+                change.row = Value::Null;
+            }
             self.array_rows = self.changes.len();
         }
         Ok(())
     }
 
-    /// Removes the first changes, and returns their memory.
+    /// Removes the first `count` changes, and returns the bytes of memory that they were counted with.
     pub(super) fn remove(&mut self, count: usize) -> usize {
         let mut left = count.min(self.array_rows);
         self.array_rows -= left;

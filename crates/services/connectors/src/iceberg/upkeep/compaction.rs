@@ -19,12 +19,13 @@ use crate::iceberg::snapshot::{Attempts, unchanged};
 /// How long a partition is left alone after a failure that is likely to recur.
 const SUSPENSION: Duration = Duration::from_secs(6 * 3600);
 
-/// One job runs at a time, so that the worker's memory does not grow with its tables.
+/// Lets one job run at a time in the process, so that the worker's memory does not grow with the number of its tables.
 static RUNNING: Semaphore = Semaphore::const_new(1);
 
 #[derive(Default)]
 pub(super) struct Compaction {
     inventory: Inventory,
+    /// When each suspended partition is tried again. The key `None` is the whole table.
     suspended_until: HashMap<Option<Partition>, Instant>,
 }
 
@@ -44,6 +45,7 @@ impl Compaction {
         Ok(Progress::Unfinished)
     }
 
+    /// Plans jobs and stores their files, until there is enough for one commit.
     async fn rewrite(
         &mut self,
         target: &Target,
@@ -59,6 +61,8 @@ impl Compaction {
             sequence: table.history.current.as_ref().map_or(0, |current| current.sequence_number),
             activity,
         };
+
+        // The planner needs the content of every file of position deletes.
         self.suspended_until.retain(|_, until| now < *until);
         let current = self.inventory.refresh(&schema, &files).await?;
         for file in &current {
@@ -75,6 +79,7 @@ impl Compaction {
                 }
             }
         }
+
         let mut rewrites = Vec::new();
         for job in planner.jobs(&current) {
             let partition = job.partition.clone();
@@ -110,6 +115,7 @@ impl Compaction {
             if rewrites.is_empty() {
                 return Err(Error::retriable("another writer has changed the files that were being merged"));
             }
+
             let mut carried = Vec::new();
             for rewrite in &rewrites {
                 carried.push(rewrite.carry_over(&current, &files).await?);
@@ -118,6 +124,7 @@ impl Compaction {
                 Vec::from_iter(rewrites.iter().map(|rewrite| &rewrite.replacement).chain(&carried));
             let updates =
                 replace::prepare(&replacements, &self.inventory, &schema, &mut attempts, &files).await?;
+
             if target.catalog.commit_in(turn, &target.name, unchanged(&table).into(), updates.into()).await? {
                 return Ok(());
             }
@@ -127,6 +134,7 @@ impl Compaction {
     }
 }
 
+/// Returns whether the rewrites replace as many files or bytes as one commit should.
 fn fill_a_commit(rewrites: &[Rewritten]) -> bool {
     let removed = || rewrites.iter().flat_map(|rewrite| &rewrite.replacement.removed);
     let bytes = removed().map(|file| file.bytes).fold(0, u64::saturating_add);

@@ -1,7 +1,8 @@
-//! Decides which files of position deletes to rewrite. It does no I/O.
+//! Decides which files of position deletes to rewrite, without any I/O.
 //!
-//! A commit writes one such file for all data files of a partition. These merge with others of their size. Once a data file has enough
-//! deletes among them, they move to a file of its own, so that its readers open only a few files however large the table is.
+//! A commit writes one file of position deletes for all data files of a partition. These shared files merge with
+//! others of their size. Once the shared files hold enough deletes of one data file, those deletes move to a file of
+//! their own, so that a reader of the data file opens only a few delete files however large the table is.
 //!
 //! Invariant: after a job, no position delete names a data file that the table lacks. The tests check that after every commit.
 
@@ -13,14 +14,15 @@ use super::plan::{BATCH, File, Input, smallest_tiers};
 
 /// The fewest positions that get a file of their own. Smaller files always take part in a merge.
 const OWN_ROWS_MIN: u64 = 10_000;
-/// A data file's own deletes are rewritten only to add at least this share of them.
+/// A data file's own delete file is rewritten only if it grows by at least its rows divided by this number.
 const GROWTH_DIVISOR: u64 = 8;
 
 #[derive(Default)]
 pub(super) struct DeletePlan {
     /// The files to replace.
     pub(super) files: Vec<File>,
-    /// The data files whose deletes among them go into a file of their own. The others share one in each partition.
+    /// The data files whose deletes in `files` go into a delete file of their own. The remaining deletes share one
+    /// file in each partition.
     pub(super) separate: HashSet<String>,
 }
 
@@ -33,17 +35,22 @@ impl DeletePlan {
             partitions.entry(&file.partition).or_default().push(file);
         }
         let mut plan = Self::default();
-        partitions.into_values().for_each(|files| plan.add_partition(files, &kept));
+        for files in partitions.into_values() {
+            plan.add_partition(files, &kept);
+        }
         plan
     }
 
     fn add_partition(&mut self, files: Vec<&File>, kept: &HashMap<&str, &Input>) {
+        // A delete file that names a data file which the table will lack must be rewritten.
         let is_live =
             |file: &File, target: &str| kept.get(target).is_some_and(|input| file.applies_to(&input.data));
         let is_outdated = |file: &&File| {
             file.targets().is_empty() || !file.targets().keys().all(|target| is_live(file, target))
         };
         let (mut chosen, mut loose): (Vec<_>, Vec<_>) = files.into_iter().partition(is_outdated);
+
+        // Small shared files join the rewrite, but a data file's own delete file does not.
         loose.retain(|file| {
             let first = file.targets().keys().next().and_then(|target| own_file(kept[target.as_str()]));
             first.is_none_or(|own| own.path != file.path)
@@ -54,6 +61,8 @@ impl DeletePlan {
                 chosen.extend(smallest);
             }
         }
+
+        // A data file with enough deletes among the chosen files gets a delete file of its own.
         let mut counts = HashMap::<&str, u64>::new();
         for file in &chosen {
             for (target, rows) in file.targets().iter().filter(|(target, _)| is_live(file, target)) {
@@ -71,7 +80,7 @@ impl DeletePlan {
     }
 }
 
-/// Returns the largest file with the deletes of only this data file, unless that is small.
+/// Returns the largest delete file that names only this data file, unless that delete file is small.
 fn own_file(input: &Input) -> Option<&File> {
     let own = input.positions.iter().filter(|file| file.targets().len() == 1 && file.rows >= OWN_ROWS_MIN);
     own.max_by_key(|file| file.rows)

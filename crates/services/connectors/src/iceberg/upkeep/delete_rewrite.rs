@@ -14,22 +14,24 @@ use crate::iceberg::positions::{self, Positions};
 
 /// Where a merge has put the rows of a data file.
 pub(super) struct Move {
-    /// `None` if no row was left.
+    /// The path of the merged file, or `None` if no row was left.
     pub(super) output: Option<String>,
-    /// The position of its first row there.
+    /// The position in the merged file of the data file's first kept row.
     pub(super) first: u64,
     /// The rows that were left out, because they were already deleted.
     pub(super) dropped: RoaringTreemap,
 }
 
-/// By the path of the merged file.
+/// The moves of a job, by the path of each data file that went into a merge.
 pub(super) type Moves = HashMap<String, Move>;
 
 #[derive(Default)]
 struct Pending {
     positions: Positions,
-    /// The highest of the files that they come from.
+    /// The highest sequence number of the delete files that the positions come from.
     sequence: i64,
+    /// Whether some positions were only equality deletes so far. The file then takes the new snapshot's sequence
+    /// number.
     has_new_rows: bool,
 }
 
@@ -76,7 +78,7 @@ impl DeleteRewrite {
         }
     }
 
-    /// The data files in `separate` each get a file of their own.
+    /// Stores the new delete files. Each data file in `separate` gets a delete file of its own.
     pub(super) async fn store(self, separate: &HashSet<String>, files: &Files<'_>) -> Result<Replacement> {
         let mut added = Vec::new();
         for (partition, Pending { positions, sequence, has_new_rows }) in self.partitions {

@@ -23,7 +23,7 @@ use crate::iceberg::snapshot::{parse_list, unchanged};
 const PROPERTY: &str = "ottla.upkeep.expired";
 /// The fewest snapshots that are worth a commit while the table is written to.
 const BATCH_MIN: usize = 10;
-/// Limits the size of the property.
+/// The most snapshots that one commit expires, which limits the size of [`PROPERTY`].
 const BATCH_MAX: usize = 500;
 /// How often the deletion of a batch's files is repeated after an error that may pass.
 const DELETION_RETRIES: u32 = 5;
@@ -47,14 +47,16 @@ impl Expired {
 
 #[derive(Default)]
 pub(super) struct Expiry {
-    /// The property, and since when the table has had it. Not every catalog keeps a commit that it shows.
+    /// The value of [`PROPERTY`], and when it was first seen. Files are deleted only after [`SETTLE_TIME`], because
+    /// not every catalog keeps a commit that it shows.
     watched: Option<(Expired, Instant)>,
-    /// The attempts to delete files that have failed since the store last took one.
+    /// The attempts to delete files that have failed since the store last accepted a batch of deletes.
     failed_deletions: u32,
 }
 
 impl Expiry {
-    /// The table was loaded at `now`.
+    /// Takes the next step: expires snapshots, waits for that commit to settle, or deletes their files. `now` is when
+    /// `table` was loaded.
     pub(super) async fn run(
         &mut self,
         target: &mut Target,
@@ -67,6 +69,7 @@ impl Expiry {
         {
             return Ok(Progress::Done);
         }
+
         let Some(expired) = Expired::read(table)? else {
             self.watched = None;
             if updates(table, activity).await?.is_empty() {
@@ -74,12 +77,13 @@ impl Expiry {
             }
             return commit(target, None, activity).await;
         };
+
         match &self.watched {
             Some((watched, since)) if *watched == expired => {
                 if now < *since + SETTLE_TIME {
                     return Ok(Progress::Unfinished);
                 }
-                // A compaction may have taken long since the table was loaded.
+                // The table is loaded again, because a long compaction may have run since it was loaded.
                 let table = target.load().await?;
                 if allows_expiry(&table)? && Expired::read(&table)?.as_ref() == Some(&expired) {
                     let files = Files::new(&target.catalog, &table);
@@ -95,13 +99,14 @@ impl Expiry {
         }
     }
 
-    /// Leaves the files behind that the store refuses to delete, because the next snapshots must expire nonetheless.
+    /// Deletes files. Those that the store refuses to delete are left behind, because the next snapshots must expire
+    /// nonetheless.
     async fn delete_all(&mut self, paths: &[String], target: &Target, files: &Files<'_>) -> Result<()> {
         let mut refusals = 0;
         for path in paths {
             match delete(path, files).await {
                 Ok(()) => refusals = 0,
-                // A refusal can look like an outage.
+                // A refusal can look like an outage, so retriable errors are retried only a few times.
                 Err(error) if error.is_retriable() && self.failed_deletions < DELETION_RETRIES => {
                     self.failed_deletions += 1;
                     return Err(error);
@@ -137,7 +142,8 @@ pub(super) async fn delete_metadata_files(earlier_log: &Json, files: &Files<'_>)
     Ok(())
 }
 
-/// A table that shares its files with others, as in Nessie, forbids it.
+/// Returns whether the table allows its files to be deleted. A table that shares its files with others, as in Nessie,
+/// forbids that.
 fn allows_expiry(table: &Loaded) -> Result<bool> {
     property(&table.metadata, "gc.enabled", true)
 }
@@ -152,6 +158,7 @@ async fn updates(table: &Loaded, activity: Activity) -> Result<Vec<Json>> {
             Expired::read(table)?.map(|_| json!({"action": "remove-properties", "removals": [PROPERTY]}));
         return Ok(removal.into_iter().collect());
     };
+
     let ids: Vec<_> = snapshots.iter().map(|link| link.id).collect();
     assert!(
         table.history.current_id().is_none_or(|id| !ids.contains(&id)),
@@ -159,6 +166,7 @@ async fn updates(table: &Loaded, activity: Activity) -> Result<Vec<Json>> {
     );
     let lists = table.history.read(&snapshots, Snapshot::into_written_lists).await?;
     let expired = Expired { sequence: newest.sequence, lists: lists.concat() };
+
     // Iceberg's Java library before 1.9 accepts only one id in each update.
     let removals = ids.iter().map(|id| json!({"action": "remove-snapshots", "snapshot-ids": [id]}));
     Ok(removals
@@ -166,7 +174,8 @@ async fn updates(table: &Loaded, activity: Activity) -> Result<Vec<Json>> {
         .collect())
 }
 
-/// `finished` is the expiry whose files have been deleted.
+/// Commits the next expiry, or else the removal of [`PROPERTY`]. `finished` is the expiry whose files have been
+/// deleted.
 async fn commit(target: &mut Target, finished: Option<Expired>, activity: Activity) -> Result<Progress> {
     for attempt in 0..CONFLICTS_MAX {
         let turn = target.catalog.turn(&target.name).await;
@@ -175,6 +184,7 @@ async fn commit(target: &mut Target, finished: Option<Expired>, activity: Activi
         if updates.is_empty() || !allows_expiry(&table)? || Expired::read(&table)? != finished {
             return Ok(Progress::Unfinished);
         }
+
         let mut requirements = unchanged(&table);
         for (name, reference) in retention::other_refs(&table.metadata) {
             let id = &reference["snapshot-id"];
@@ -188,7 +198,8 @@ async fn commit(target: &mut Target, finished: Option<Expired>, activity: Activi
     Err(Error::retriable("other writers keep committing to the table"))
 }
 
-/// An expired file that is missing was deleted by an earlier attempt. A retained one must be readable.
+/// Returns the files that only the expired snapshots had, in the order in which to delete them. A missing file of an
+/// expired snapshot was deleted by an earlier attempt, but the files of retained snapshots must be readable.
 async fn unreachable_files(expired: &Expired, files: &Files<'_>) -> Result<Vec<String>> {
     let history = &files.table.history;
     let roots = retention::roots(&history.links, expired.sequence);
@@ -197,6 +208,7 @@ async fn unreachable_files(expired: &Expired, files: &Files<'_>) -> Result<Vec<S
     for list in &retained_lists {
         retained_manifests.extend(manifest_paths(&files.download(list).await?)?);
     }
+
     let lists: Vec<_> = expired.lists.iter().filter(|list| !retained_lists.contains(list)).collect();
     let mut manifests = HashSet::new();
     for list in &lists {
@@ -205,6 +217,7 @@ async fn unreachable_files(expired: &Expired, files: &Files<'_>) -> Result<Vec<S
         }
     }
     manifests.retain(|manifest| !retained_manifests.contains(manifest));
+
     let mut contents = HashSet::new();
     for manifest in &manifests {
         if let Some(bytes) = files.download_if_exists(manifest).await? {
@@ -219,7 +232,8 @@ async fn unreachable_files(expired: &Expired, files: &Files<'_>) -> Result<Vec<S
             contents.remove(&path);
         }
     }
-    // A file goes before those that name it, so that a later attempt finds what is left.
+
+    // A file is deleted before the files that name it, so that a later attempt still finds what is left.
     Ok(contents.into_iter().chain(manifests).chain(lists.into_iter().cloned()).collect())
 }
 
@@ -227,7 +241,7 @@ async fn delete(path: &str, files: &Files<'_>) -> Result<()> {
     if retention::is_owned(&files.table.metadata, path) {
         files.delete(path).await?;
     }
-    // A local directory never makes this wait, and the task shares the thread.
+    // A delete in a local directory never yields, and the sink task runs on this thread too.
     tokio::task::yield_now().await;
     Ok(())
 }

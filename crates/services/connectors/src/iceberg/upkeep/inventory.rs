@@ -39,33 +39,39 @@ impl Inventory {
         Ok(all)
     }
 
+    /// Chooses the column whose bounds are kept. A change of column makes the next refresh read every manifest again.
     pub(in crate::iceberg) fn keep_bounds_of(&mut self, id_column: i32) {
         if self.id_column.replace(id_column) != Some(id_column) {
             self.by_manifest.clear();
         }
     }
 
+    /// Returns the live files of the current snapshot, and reads only the manifests that are new.
     pub(in crate::iceberg) async fn refresh(
         &mut self,
         schema: &Schema,
         files: &Files<'_>,
     ) -> Result<Vec<File>> {
         let mut manifests = current_manifests(files).await?;
+        // Delete manifests are read first, because an equality delete names the id column whose bounds are kept.
         manifests.sort_by_key(|listed| listed.content == ManifestContentType::Data);
         let paths: HashSet<_> = manifests.iter().map(|listed| &listed.manifest_path).collect();
+
         // A file that has moved to another manifest keeps the positions that were read from it.
-        let read = self.by_manifest.values().flatten().filter(|file| file.positions.get().is_some());
-        let read: HashMap<_, _> =
-            read.map(|file| ((file.path.clone(), file.sequence), file.clone())).collect();
+        let loaded_deletes =
+            self.by_manifest.values().flatten().filter(|file| file.positions.get().is_some());
+        let loaded_deletes: HashMap<_, _> =
+            loaded_deletes.map(|file| ((file.path.clone(), file.sequence), file.clone())).collect();
         self.by_manifest.retain(|path, _| paths.contains(path) && self.schema_id == schema.schema_id());
         self.schema_id = schema.schema_id();
+
         let mut all = Vec::new();
         for listed in &manifests {
             let path = &listed.manifest_path;
             if !self.by_manifest.contains_key(path) {
                 let mut live = self.read(listed, schema, files).await.map_err(|error| error.within(path))?;
                 for file in live.iter_mut().filter(|file| file.is_positions()) {
-                    if let Some(known) = read.get(&(file.path.clone(), file.sequence)) {
+                    if let Some(known) = loaded_deletes.get(&(file.path.clone(), file.sequence)) {
                         file.clone_from(known);
                     }
                 }
@@ -74,6 +80,7 @@ impl Inventory {
             }
             all.extend_from_slice(self.files_of(listed));
         }
+
         // A rewrite removes files by their paths.
         let mut paths = HashSet::new();
         if let Some(repeated) = all.iter().find(|file| !paths.insert(&file.path)) {
@@ -95,6 +102,7 @@ impl Inventory {
                 "its partitions have older types or escaped names, so its files cannot be read",
             ));
         }
+
         let mut live = Vec::new();
         for entry in manifest.entries().iter().filter(|entry| entry.is_alive()) {
             let file = &entry.data_file;
@@ -132,6 +140,7 @@ impl Inventory {
     }
 }
 
+/// Returns the data file that a file of position deletes names, if it is known to name only one.
 fn only_target(positions: &DataFile) -> Option<String> {
     match Bounds::of(positions, RESERVED_FIELD_ID_DELETE_FILE_PATH) {
         Bounds::Strings(lower, upper) if lower == upper => Some(lower),

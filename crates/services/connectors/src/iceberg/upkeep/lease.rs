@@ -1,7 +1,7 @@
 //! Chooses the one task, of all connectors that write to a table, that does its upkeep.
 //!
-//! The table property `ottla.upkeep.lease` is `{"task": "CONNECTOR/INDEX", "until": MILLISECONDS}`. It changes
-//! only with commits of records, so it costs no request. Its holder continues until another task replaces it.
+//! The table property `ottla.upkeep.lease` is `{"task": "CONNECTOR/INDEX", "until": MILLISECONDS}`. The property
+//! changes only with commits of records, so it costs no request. The holder continues until another task replaces it.
 
 use connect::Config;
 use serde_json::{Value as Json, json};
@@ -33,6 +33,7 @@ impl Lease {
         stored(metadata)["task"] == self.task
     }
 
+    /// Returns the update that takes or renews the lease, or `None` while another task's lease is valid.
     pub(super) fn claim(&self, metadata: &Json, now_ms: i64) -> Option<Json> {
         if !self.is_held(metadata) && stored(metadata)["until"].as_i64() > Some(now_ms) {
             return None;

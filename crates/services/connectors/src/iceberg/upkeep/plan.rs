@@ -1,4 +1,4 @@
-//! Decides which files to rewrite, and whether a finished rewrite is still valid. It does no I/O.
+//! Decides which files to rewrite, and whether a finished rewrite is still valid, without any I/O.
 //!
 //! Small files merge with others of their size, so a row is copied about once for each doubling. A large file
 //! is not copied for a few deleted rows: equality deletes become position deletes, which needs only its ids.
@@ -26,12 +26,13 @@ pub(super) const TARGET_BYTES_MAX: u64 = 32 << 20;
 pub(super) const BATCH: usize = 8;
 /// The most commits that an equality delete waits for.
 const DELETE_AGE_MAX: i64 = 100;
-/// Until then, it waits while the search would read more ids than this, in all and for each deleted one.
+/// Until it reaches [`DELETE_AGE_MAX`], an equality delete waits while the search for its rows would read more ids
+/// than this, and also more than [`CHEAP_SCAN_RATIO`] for each deleted id.
 const CHEAP_SCAN_ROWS: u64 = 1_000_000;
 const CHEAP_SCAN_RATIO: u64 = 1000;
 /// The deleted ids that a job holds in memory, unless a single commit has more.
 const DELETE_ROWS_MAX: u64 = 400_000;
-/// Limits the work that one conflict or kill can waste.
+/// The most files in one step, which limits the work that one conflict or kill can waste.
 pub(super) const FILES_MAX: usize = 1000;
 pub(super) const MERGES_MAX: usize = 8;
 
@@ -81,7 +82,7 @@ pub(in crate::iceberg) struct LiveFile {
     pub(super) sequence: i64,
     pub(super) rows: u64,
     pub(super) bytes: u64,
-    /// Of the same id column in all files.
+    /// The file's bounds of the id column, which is the same column for all files.
     pub(in crate::iceberg) ids: Bounds,
     pub(super) is_parquet: bool,
     /// The content of a file of position deletes, once it has been read.
@@ -104,7 +105,8 @@ impl LiveFile {
         matches!(self.content, Content::Positions { .. })
     }
 
-    /// Returns the data files that a file of position deletes names, with their deleted rows. It must have been read.
+    /// Returns the data files that this file of position deletes names, with their deleted rows. The file must have
+    /// been read.
     pub(super) fn targets(&self) -> &Positions {
         self.positions.get().expect("position deletes are read before they are planned or rewritten")
     }
@@ -138,7 +140,7 @@ impl Input {
         self.positions.iter().map(|file| &file.targets()[&self.data.path])
     }
 
-    /// Whether a third of it is deleted, and it is small enough to be copied.
+    /// Whether a third of the data file's rows is deleted, and the file is small enough to be copied.
     fn is_sparse(&self) -> bool {
         !self.positions.is_empty()
             && self.deleted().map(RoaringTreemap::len).sum::<u64>() >= self.data.rows / 3
@@ -146,15 +148,15 @@ impl Input {
     }
 }
 
-/// The work on one group of files, whose deletes apply to no others.
+/// The work on one group of files. The group's deletes apply to no file outside the group.
 pub(super) struct Job {
-    /// `None` is the whole table.
+    /// The group's partition, or `None` if the group is the whole table.
     pub(super) partition: Option<Partition>,
     pub(super) group: Vec<File>,
     /// The equality deletes to apply.
     pub(super) equality: Vec<File>,
     pub(super) deletes: DeletePlan,
-    /// Each becomes one file.
+    /// The data files to merge. Each inner list becomes one file.
     pub(super) merges: Vec<Vec<Input>>,
     /// The files that stay, and get position deletes for the rows that `equality` matches.
     pub(super) scans: Vec<Input>,
@@ -167,8 +169,8 @@ impl Job {
         file.is_global() || self.partition.as_ref().is_none_or(|partition| *partition == file.partition)
     }
 
-    /// Whether its result can be committed to a snapshot with these files. New rows and new equality deletes are harmless, and new
-    /// position deletes are carried over.
+    /// Whether the job's result can be committed to a snapshot with these files. New rows and new equality deletes are
+    /// harmless, and new position deletes are carried over.
     pub(super) fn is_valid_for(&self, current: &[File]) -> bool {
         let mut known: HashSet<_> = self.group.iter().map(|file| (&file.path, file.sequence)).collect();
         let newest = self.group.iter().map(|file| file.sequence).max();
@@ -187,13 +189,13 @@ impl Job {
 
 pub(super) struct Planner {
     pub(super) target_bytes: u64,
-    /// Of the current snapshot.
+    /// The sequence number of the current snapshot.
     pub(super) sequence: i64,
     pub(super) activity: Activity,
 }
 
 impl Planner {
-    /// It leaves out a group whose position deletes have not all been read.
+    /// Returns the jobs that are due. Leaves out a group whose position deletes have not all been read.
     pub(super) fn jobs(&self, files: &[File]) -> Vec<Job> {
         let has_global = files.iter().any(|file| file.is_global());
         let mut groups = IndexMap::<_, Vec<File>>::new();
@@ -203,9 +205,10 @@ impl Planner {
         groups.retain(|_, group| {
             group.iter().all(|file| !file.is_positions() || file.positions.get().is_some())
         });
+
         let mut jobs: Vec<_> =
             groups.into_iter().filter_map(|(partition, group)| self.job(partition.cloned(), group)).collect();
-        // A round may not get to all, so those that remove the most files go first.
+        // A round may not get to all jobs, so those that remove the most files go first.
         jobs.sort_by_key(|job| std::cmp::Reverse(job.removed_files()));
         jobs
     }
@@ -218,18 +221,21 @@ impl Planner {
         for file in &group {
             match &file.content {
                 Content::Data => inputs.push(Input { data: file.clone(), positions: Vec::new() }),
-                Content::Positions { .. } => file
-                    .targets()
-                    .keys()
-                    .for_each(|target| by_target.entry(target).or_default().push(file.clone())),
+                Content::Positions { .. } => {
+                    for target in file.targets().keys() {
+                        by_target.entry(target).or_default().push(file.clone());
+                    }
+                }
                 Content::Equality { .. } => equality.push(file.clone()),
             }
         }
+
         for input in &mut inputs {
             input.positions = by_target.remove(&*input.data.path).unwrap_or_default();
             input.positions.retain(|file| file.applies_to(&input.data));
         }
 
+        // If the equality deletes are too many for one job, newer deletes and newer data files wait for a later job.
         let cutoff = first_deferred(&equality);
         let is_included = |file: &File| cutoff.is_none_or(|cutoff| file.sequence < cutoff);
         equality.retain(is_included);
@@ -250,12 +256,14 @@ impl Planner {
         } else {
             scans.clear();
         }
+
         if merges.is_empty() && obsolete.is_empty() && deletes.files.is_empty() {
             return None;
         }
         Some(Job { partition, group, equality, deletes, merges, scans, obsolete })
     }
 
+    /// Whether it is time to turn the equality deletes into position deletes, by searching the files in `scans`.
     fn is_scan_due(&self, equality: &[File], scans: &[Input], has_merges: bool) -> bool {
         let Some(oldest) = equality.first() else { return false };
         if self.activity == Activity::Idle || self.sequence.saturating_sub(oldest.sequence) >= DELETE_AGE_MAX
@@ -267,7 +275,7 @@ impl Planner {
         is_cheap && (has_merges || equality.len() >= BATCH || self.activity == Activity::Quiet)
     }
 
-    /// Chooses among the files of one partition.
+    /// Chooses the data files of one partition to merge, and packs them into files of the target size.
     fn merges(&self, inputs: Vec<&Input>) -> Vec<Vec<Input>> {
         let tiny_bytes = self.target_bytes / 256;
         // A tiny file waits for others, or a trickle of updates would be followed by a merge after each commit.
@@ -279,6 +287,7 @@ impl Planner {
         if !chosen.is_empty() || small.len() >= BATCH {
             chosen.extend(smallest_tiers(small, tiny_bytes, |input| input.data.bytes));
         }
+
         // Rows of the same time stay together, which keeps the bounds of files narrow.
         chosen.sort_by_key(|input| input.data.sequence);
         let mut merges = pack(chosen.into_iter().cloned(), self.target_bytes, |input| input.data.bytes);
@@ -288,7 +297,8 @@ impl Planner {
     }
 }
 
-/// Chooses the files to merge. One takes part if it is `tiny`, or if the smaller ones together reach its size.
+/// Chooses the files to merge. A file takes part if its size is at most `tiny`, or if the smaller files together reach
+/// its size.
 pub(super) fn smallest_tiers<T>(mut files: Vec<T>, tiny: u64, size: impl Fn(&T) -> u64) -> Vec<T> {
     files.sort_by_key(&size);
     files.truncate(FILES_MAX);

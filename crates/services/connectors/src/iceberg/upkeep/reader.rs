@@ -1,7 +1,7 @@
 //! Reads a Parquet file as the table's current schema, one row group at a time.
 //!
-//! Columns are matched by field id at every depth. The `iceberg` crate's reader does that only at the top. A file that can never be read so
-//! gives an error of the kind `Config`.
+//! Columns are matched by field id at every depth. The `iceberg` crate's reader does that only at the top level. A
+//! file that can never be read in this way gives an error of the kind `Config`.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -36,14 +36,15 @@ pub(in crate::iceberg) struct Reader {
     file: File,
     schema: SchemaRef,
     batches: ParquetRecordBatchStream<Ranges>,
-    /// The number of rows that it has returned.
+    /// The number of rows returned so far.
     position: u64,
-    /// The number of rows that it will return in all.
+    /// The number of rows to return in all.
     rows: u64,
 }
 
 impl Reader {
-    /// The file must have the `needed` columns. Other missing ones were added later, and are null.
+    /// Opens a file, which must have the `needed` columns. Other missing columns were added later, and are read as
+    /// null.
     pub(in crate::iceberg) async fn open(
         file: &File,
         schema: &Schema,
@@ -67,7 +68,8 @@ impl Reader {
         Self::open(file, schema, &Vec::from_iter(needed), files).await
     }
 
-    /// Reads only the rows at these ascending positions, and numbers them from 0. It fetches only their row groups.
+    /// Opens a file for only the rows at these ascending positions, and numbers those rows from 0. Only their row
+    /// groups are fetched.
     pub(in crate::iceberg) async fn open_rows(
         file: &File,
         schema: &Schema,
@@ -87,6 +89,7 @@ impl Reader {
         if !file.is_parquet {
             return Err(Error::config(format!("{} is not a Parquet file", file.path)));
         }
+
         let object = files.object(&file.path)?;
         let tail = object.read(file.bytes.saturating_sub(TAIL_BYTES)..file.bytes).await?;
         let ranges = Ranges { object, size: file.bytes, tail };
@@ -99,6 +102,7 @@ impl Reader {
                 file.path
             )));
         }
+
         let mut roots = Vec::new();
         for (index, field) in builder.schema().fields().iter().enumerate() {
             let id = field_id(field).map_err(|error| Error::config(error.to_string()).within(&file.path))?;
@@ -118,6 +122,8 @@ impl Reader {
                 file.path
             )));
         }
+
+        // The batch size follows from the widest rows, so that a batch takes about `BATCH_BYTES`.
         let groups = builder.metadata().row_groups().iter();
         let row_bytes =
             groups.map(|group| group.total_byte_size() / group.num_rows().max(1)).fold(1, i64::max);
@@ -130,6 +136,7 @@ impl Reader {
             builder =
                 builder.with_row_selection(RowSelection::from_consecutive_ranges(ranges, file.rows as usize));
         }
+
         Ok(Self {
             file: file.clone(),
             schema: Arc::new(schema_to_arrow_schema(schema).map_err(failed)?),
@@ -141,8 +148,9 @@ impl Reader {
 
     /// Returns the position of the next batch's first row, and the batch.
     pub(in crate::iceberg) async fn next(&mut self) -> Result<Option<(usize, RecordBatch)>> {
-        // The task shares the thread.
+        // The sink task runs on this thread too, and must not be starved.
         tokio::task::yield_now().await;
+
         let batch = poll_fn(|context| Pin::new(&mut self.batches).poll_next(context)).await;
         let batch = batch.transpose().map_err(|error| unreadable(&self.file, error))?;
         let first = self.position as usize;
@@ -178,6 +186,7 @@ fn field_id(field: &Field) -> ArrowResult<i32> {
     id.ok_or_else(|| ArrowError::SchemaError(format!("the column {} has no field id", field.name())))
 }
 
+/// Returns the stored columns in the order and with the types of `fields`. A missing column is null.
 fn conform_fields(stored: &StructArray, fields: &Fields) -> ArrowResult<Vec<ArrayRef>> {
     let ids = stored.fields().iter().map(|field| field_id(field)).collect::<ArrowResult<Vec<_>>>()?;
     let mut columns = Vec::new();
@@ -191,6 +200,7 @@ fn conform_fields(stored: &StructArray, fields: &Fields) -> ArrowResult<Vec<Arra
     Ok(columns)
 }
 
+/// Converts a stored column to the table's type, if that loses nothing.
 fn conform(stored: &ArrayRef, kind: &DataType) -> ArrowResult<ArrayRef> {
     let nulls = stored.nulls().cloned();
     Ok(match (stored.data_type(), kind) {
@@ -233,6 +243,7 @@ fn is_lossless(from: &DataType, to: &DataType) -> bool {
     }
 }
 
+/// Reads byte ranges of a file for the Parquet reader, from the prefetched tail where possible.
 struct Ranges {
     object: Object,
     size: u64,

@@ -23,7 +23,7 @@ use crate::iceberg::snapshot::{Attempts, NewSnapshot};
 #[derive(Default)]
 struct Changes<'a> {
     added: Vec<&'a Added>,
-    /// Those that list a removed file.
+    /// The manifests that list a removed file.
     outdated: Vec<&'a ManifestFile>,
 }
 
@@ -39,6 +39,7 @@ pub(super) async fn prepare(
     let mut removed: HashSet<_> =
         rewrites.iter().flat_map(|rewrite| &rewrite.removed).map(|file| &*file.path).collect();
     let mut snapshot = NewSnapshot::new(files.table, Vec::new());
+
     let mut by_kind = IndexMap::<_, Changes<'_>>::new();
     for listed in &inventory.manifests {
         if inventory.files_of(listed).iter().any(|file| removed.contains(&*file.path)) {
@@ -47,6 +48,7 @@ pub(super) async fn prepare(
             snapshot.manifests.push(listed.clone());
         }
     }
+
     let mut operation = "replace";
     for added in rewrites.iter().flat_map(|rewrite| &rewrite.added) {
         let mut content = ManifestContentType::Data;
@@ -60,6 +62,8 @@ pub(super) async fn prepare(
         }
         by_kind.entry((content, added.spec_id)).or_default().added.push(added);
     }
+
+    // Outdated manifests are merged in runs of the target size. The first run's manifest also takes the added files.
     for ((content, spec_id), Changes { mut added, outdated }) in by_kind {
         let spec = Arc::new(spec_by_id(metadata, spec_id, schema)?);
         let mut runs =
@@ -95,7 +99,9 @@ pub(super) async fn prepare(
             snapshot.manifests.insert(0, manifest::store(writer, files).await?);
         }
     }
+
     assert!(removed.is_empty(), "a valid rewrite removes only files of the current snapshot");
+
     // A connector whose own snapshots have expired finds its offsets here after a rollback.
     let mut summary: Vec<_> = Offsets::of_all_connectors(files.table)?.iter().map(Offsets::summary).collect();
     summary.push((REWRITE_KEY.to_owned(), "true".to_owned()));

@@ -1,4 +1,4 @@
-//! Decides which snapshots and metadata files expire. It does no I/O.
+//! Decides which snapshots and metadata files expire, without any I/O.
 //!
 //! The `iceberg` crate has these rules too, but needs the whole history in memory, and commits by itself.
 
@@ -25,6 +25,7 @@ pub(super) fn expired<'a>(metadata: &Json, links: &'a Links, now_ms: i64) -> Res
     let count: i64 = property(metadata, COUNT, 1)?;
     let age_ms = property(metadata, AGE, AGE_DEFAULT_MS)?;
     let is_younger = |link: &Link, age_ms: i64| now_ms.saturating_sub(link.timestamp_ms) <= age_ms;
+
     let main = (metadata["current-snapshot-id"].as_i64(), &metadata["refs"]["main"]);
     let others = other_refs(metadata).map(|(_, reference)| (reference["snapshot-id"].as_i64(), reference));
     let mut retained = HashSet::new();
@@ -46,6 +47,7 @@ pub(super) fn expired<'a>(metadata: &Json, links: &'a Links, now_ms: i64) -> Res
             was_current = is_younger(link, age_ms);
         }
     }
+
     // A staged or rolled back snapshot also stays as long as those of `main` from its time.
     let oldest = links.ancestors(main.0).take_while(|link| retained.contains(&link.id)).last();
     let is_recent =
@@ -58,10 +60,11 @@ pub(super) fn expired<'a>(metadata: &Json, links: &'a Links, now_ms: i64) -> Res
     Ok(expired)
 }
 
-/// Returns the snapshots to search for files of expired ones, whose highest sequence number is given.
+/// Returns the retained snapshots that must be searched for files of the expired snapshots. `expired_sequence` is the
+/// highest sequence number among the expired ones.
 ///
-/// A later snapshot of the sink has only its parent's files and new ones, so its parent answers for it.
-/// Another writer may bring back any file.
+/// A later snapshot of the sink has only its parent's files and new ones, so searching its parent is enough. Another
+/// writer's snapshot may bring back any file.
 pub(super) fn roots(links: &Links, expired_sequence: i64) -> Vec<&Link> {
     let is_root = |link: &&Link| {
         link.author == Author::Other || link.sequence <= expired_sequence || links.get(link.parent).is_none()
@@ -69,7 +72,7 @@ pub(super) fn roots(links: &Links, expired_sequence: i64) -> Vec<&Link> {
     links.iter().filter(is_root).collect()
 }
 
-/// Whether a file is in the table's directories. One that was imported from elsewhere is never deleted.
+/// Whether a file is in the table's directories. A file that was imported from elsewhere is never deleted.
 pub(super) fn is_owned(metadata: &Json, path: &str) -> bool {
     ["data", "metadata"].into_iter().any(|kind| {
         let name = path.strip_prefix(&directory(metadata, kind));

@@ -36,7 +36,8 @@ pub(super) struct Rewritten {
 }
 
 impl Rewritten {
-    /// Rewrites the position deletes that were committed during the job for rows that it has moved. Those rows would otherwise return.
+    /// Rewrites the position deletes that were committed during the job, for rows that the job has moved. Those rows
+    /// would otherwise reappear.
     pub(super) async fn carry_over(&self, current: &[File], files: &Files<'_>) -> Result<Replacement> {
         let known: HashSet<_> = self.job.group.iter().map(|file| &file.path).collect();
         let mut deletes = Vec::new();
@@ -61,15 +62,19 @@ pub(super) async fn run(job: Job, schema: &SchemaRef, files: &Files<'_>) -> Resu
             rewriter.read_ids(file).await?;
         }
     }
+
     let mut merged = Vec::new();
     let mut moves = Moves::new();
     for inputs in &job.merges {
         merged.extend(rewriter.merge(inputs, &mut moves).await?);
     }
+
+    // Position deletes are written after the merges, because they must follow the rows that have moved.
     let mut deletes = DeleteRewrite::of(&job.deletes.files, &job.group, &moves);
     for input in &job.scans {
         deletes.add(&input.data, rewriter.scan(input).await?);
     }
+
     let mut replacement = deletes.store(&job.deletes.separate, files).await?;
     replacement.added.extend(merged);
     replacement.removed.extend(job.merges.iter().flatten().map(|input| input.data.clone()));
@@ -102,6 +107,7 @@ impl Rewriter<'_> {
         Schema::builder().with_fields(fields).build().map_err(failed)
     }
 
+    /// Reads a file of equality deletes into `deleted_ids`.
     async fn read_ids(&mut self, file: &File) -> Result<()> {
         let Content::Equality { columns, is_global } = &file.content else {
             unreachable!("the plan lists only equality deletes here")
@@ -136,13 +142,15 @@ impl Rewriter<'_> {
         Ok(rows)
     }
 
-    /// Returns `None` if no row is left.
+    /// Copies the live rows of `inputs` into one file, and records in `moves` where they went. Returns `None` if no
+    /// row is left.
     async fn merge(&self, inputs: &[Input], moves: &mut Moves) -> Result<Option<Added>> {
         let partition = &inputs[0].data.partition;
         let mut writer = Writer::new(DataContentType::Data, self.schema, self.files).await?;
         let mut sequence = 0;
         let mut written = 0;
         let mut places = Vec::new();
+
         for input in inputs {
             assert!(input.data.partition == *partition, "a merge stays within one partition");
             sequence = input.data.sequence.max(sequence);
@@ -162,6 +170,7 @@ impl Rewriter<'_> {
             written += input.data.rows - dropped.len();
             places.push((input.data.path.clone(), first, dropped));
         }
+
         let file = writer.finish(partition.spec_id, &partition.values, self.files).await?;
         assert_eq!(
             file.as_ref().map_or(0, DataFile::record_count),
@@ -188,7 +197,9 @@ impl Rewriter<'_> {
                 self.matches(&input.data, &batch, &schema)?.into_iter().map(|row| (first + row) as u64),
             );
         }
-        input.deleted().for_each(|deleted| rows -= deleted);
+        for deleted in input.deleted() {
+            rows -= deleted;
+        }
         Ok(rows)
     }
 }

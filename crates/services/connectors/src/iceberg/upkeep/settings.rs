@@ -10,11 +10,11 @@ use crate::iceberg::metadata::property;
 pub(in crate::iceberg) const SETTING: &str = "iceberg.tables.upkeep-enabled";
 pub(in crate::iceberg) const EMPTY_TABLES: &str = "iceberg.tables.upkeep-empty-tables";
 pub(in crate::iceberg) const HISTORY: &str = "iceberg.tables.history-ms";
-/// The table property that decides without the setting.
+/// The table property that decides about upkeep if the connector lacks [`SETTING`].
 const ENABLED: &str = "ottla.upkeep.enabled";
 
 const HISTORY_DEFAULT_MS: i64 = 3_600_000;
-/// Without [`HISTORY`], a table with few commits keeps more than that time.
+/// The fewest snapshots that are kept without [`HISTORY`], so that a table with few commits keeps a longer history.
 const COUNT_DEFAULT: &str = "100";
 
 pub(super) fn setting(config: &Config) -> Option<bool> {
@@ -33,7 +33,8 @@ fn is_s3_tables(config: &Config) -> bool {
     service_runtime::object_stores::is_s3_tables_catalog(config.originals())
 }
 
-/// Either retention property turns off the expiry of S3 Tables, and the sink must then do it.
+/// Whether S3 Tables expires the table's snapshots. Either retention property turns that off, and the sink must then
+/// expire them.
 pub(super) fn leaves_expiry_to_catalog(metadata: &Json, config: &Config) -> bool {
     is_s3_tables(config) && [AGE, COUNT].iter().all(|name| metadata["properties"][name].is_null())
 }
@@ -43,6 +44,7 @@ pub(in crate::iceberg) fn add_defaults(properties: &mut Properties, config: &Con
     if !setting(config).unwrap_or(config.created_by() >= Release::V1_1) {
         return;
     }
+
     let mut add = |name: &str, value: &str| {
         properties.entry(name.to_owned()).or_insert_with(|| value.to_owned());
     };
@@ -57,6 +59,7 @@ pub(in crate::iceberg) fn add_defaults(properties: &mut Properties, config: &Con
     add_history(properties, config);
 }
 
+/// Applies [`HISTORY`] to a table's retention properties.
 fn add_history(properties: &mut Properties, config: &Config) {
     let Some(history_ms) = history_ms(config).filter(|_| !is_s3_tables(config)) else { return };
     properties.insert(AGE.to_owned(), history_ms.to_string());
@@ -81,7 +84,8 @@ fn changed_properties(table: &Loaded, config: &Config) -> Properties {
     properties
 }
 
-/// Applies the settings to a table that a task opens, and warns if it will not be kept as they ask.
+/// Applies the upkeep settings to a table that a task opens, and warns if the table will not be maintained as they
+/// ask.
 pub(in crate::iceberg) async fn configure(
     name: &str,
     table: &mut Loaded,
@@ -93,6 +97,7 @@ pub(in crate::iceberg) async fn configure(
             warn(name, &table.metadata, &catalog.config);
             return Ok(());
         }
+
         let requirements = json!([{"type": "assert-table-uuid", "uuid": table.metadata["table-uuid"]}]);
         if !catalog
             .commit(name, requirements, json!([{"action": "set-properties", "updates": changed}]))
@@ -109,6 +114,7 @@ fn warn(name: &str, metadata: &Json, config: &Config) {
     let has_history = history_ms(config).is_some();
     let expects_upkeep = has_history || config.boolean(EMPTY_TABLES) && setting(config).is_none();
     let warn_of_history = |message: &str| config.warnings().warn(&format!("the history of {name}"), message);
+
     if !is_enabled(setting(config), metadata) {
         if expects_upkeep {
             config.warnings().warn(

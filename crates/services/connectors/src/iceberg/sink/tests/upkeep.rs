@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::iceberg::upkeep::{Activity, Keeper, Progress};
+use crate::iceberg::upkeep::{Activity, Progress, RoundRunner};
 
 pub(super) const UPSERTS: [(&str, &str); 5] = [
     ("iceberg.tables.cdc-field", "op"),
@@ -25,13 +25,13 @@ pub(super) async fn insert(task: &mut IcebergTask, commits: std::ops::Range<i64>
 }
 
 impl Lake {
-    pub(super) async fn keeper(&self) -> Keeper {
+    pub(super) async fn keeper(&self) -> RoundRunner {
         self.keeper_of(&Config::parse(&[KEYS], &self.settings(&[])).unwrap()).await
     }
 
-    async fn keeper_of(&self, config: &Config) -> Keeper {
+    async fn keeper_of(&self, config: &Config) -> RoundRunner {
         let mut catalog = Catalog::open(config).await.unwrap();
-        Keeper::new("db.t", &catalog.load("db.t").await.unwrap().unwrap(), &catalog)
+        RoundRunner::new("db.t", &catalog.load("db.t").await.unwrap().unwrap(), &catalog)
     }
 
     pub(super) async fn tidy(&self) -> Result<()> {

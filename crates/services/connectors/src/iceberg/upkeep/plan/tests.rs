@@ -25,7 +25,7 @@ fn equality(sequence: i64, rows: u64) -> File {
     file("e", Content::Equality { columns: vec![1], is_global: false }, sequence, rows).into()
 }
 
-/// It deletes so many rows of each target.
+/// Returns a file of position deletes that deletes the given number of rows of each target.
 fn positions(sequence: i64, rows: u64, targets: &[&str]) -> File {
     let mut deleted = RoaringTreemap::new();
     deleted.insert_range(0..rows);
