@@ -119,7 +119,7 @@ fn quoted(config: &Config) -> bool {
 
 /// A connector's connection settings.
 #[derive(Clone, Debug)]
-struct Connecting {
+struct ConnectionSettings {
     address: Address,
     login: Login,
     zone: Zone,
@@ -127,7 +127,7 @@ struct Connecting {
     backoff: Duration,
 }
 
-impl Connecting {
+impl ConnectionSettings {
     fn of(config: &Config) -> Result<Self> {
         let address = config.string(URL.name).parse().map_err(Error::config)?;
         for name in url_parameters::check(&address)? {
@@ -142,7 +142,8 @@ impl Connecting {
         })
     }
 
-    async fn once(&self) -> Result<Box<dyn Database>> {
+    /// Makes one attempt to connect.
+    async fn connect_once(&self) -> Result<Box<dyn Database>> {
         Ok(match self.address.kind.as_str() {
             "postgresql" => Box::new(postgres::connect(&self.address, &self.login, self.zone).await?),
             "sqlite" => Box::new(sqlite::connect(&self.address, self.zone)?),
@@ -151,9 +152,9 @@ impl Connecting {
     }
 
     /// Connects, with up to `connection.attempts` attempts.
-    async fn patiently(&self) -> Result<Box<dyn Database>> {
+    async fn connect_with_retries(&self) -> Result<Box<dyn Database>> {
         for attempt in 1.. {
-            match self.once().await {
+            match self.connect_once().await {
                 Err(error) if error.is_retriable() && attempt < self.attempts => {
                     tracing::warn!(%error, attempt, "the database is unavailable; retrying");
                     tokio::time::sleep(self.backoff).await;

@@ -4,7 +4,7 @@ use connect::{Error, Result, SchemaRef, Value, async_trait};
 use tokio::sync::mpsc;
 
 use super::dialect::Dialect;
-use super::types::Reading;
+use super::types::ReadOptions;
 
 /// A fully qualified table name. Parts that the database does not have are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -30,24 +30,25 @@ impl std::fmt::Display for TableId {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TableColumn {
     pub(crate) name: String,
-    /// Its SQL type name.
+    /// The column's SQL type name.
     pub(crate) kind: String,
     pub(crate) nullable: bool,
-    /// Whether it belongs to the primary key.
+    /// Whether the column belongs to the primary key.
     pub(crate) key: bool,
-    /// Whether it is auto-incrementing.
-    pub(crate) automatic: bool,
+    /// Whether the column is auto-incrementing.
+    pub(crate) is_auto_increment: bool,
 }
 
 /// A query to run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query {
     pub(crate) sql: String,
-    /// The name of the schema of its rows.
+    /// The name for the Connect schema of the result's rows.
     pub(crate) name: Option<String>,
-    /// Timestamp columns. The first non-null one is returned at full precision in [`Row::moment`].
-    pub(crate) moments: Vec<String>,
-    pub(crate) reading: Reading,
+    /// The names of the timestamp columns. The value of the first non-null one is returned at full precision in
+    /// [`Row::timestamp`].
+    pub(crate) timestamp_columns: Vec<String>,
+    pub(crate) reading: ReadOptions,
     pub(crate) warnings: connect::Warnings,
     /// The number of rows per batch.
     pub(crate) batch: usize,
@@ -60,18 +61,18 @@ pub(crate) struct Rows {
     pub(crate) batches: mpsc::Receiver<Result<Vec<Row>>>,
 }
 
-/// Values in the order of the schema's fields.
+/// One row of a result set, with its values in the order of the schema's fields.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Row {
     pub(crate) values: Vec<Value>,
-    /// In microseconds since the epoch.
-    pub(crate) moment: Option<i64>,
-    /// Why a value could not be read. That value is null.
+    /// The row's timestamp from [`Query::timestamp_columns`], in microseconds since the epoch.
+    pub(crate) timestamp: Option<i64>,
+    /// The error for the first value that could not be read. Such a value is null in `values`.
     pub(crate) error: Option<Error>,
 }
 
 impl Row {
-    pub(crate) fn new(cells: impl Iterator<Item = Result<Value>>, moment: Option<i64>) -> Self {
+    pub(crate) fn new(cells: impl Iterator<Item = Result<Value>>, timestamp: Option<i64>) -> Self {
         let mut error = None;
         let values = cells
             .map(|cell| {
@@ -81,7 +82,7 @@ impl Row {
                 })
             })
             .collect();
-        Self { values, moment, error }
+        Self { values, timestamp, error }
     }
 }
 
@@ -112,14 +113,14 @@ pub(crate) struct Changes {
 pub(crate) struct Target {
     /// The column name, already quoted.
     pub(crate) name: String,
-    /// Its SQL type name.
+    /// The column's SQL type name.
     pub(crate) kind: String,
     pub(crate) nullable: bool,
-    /// An upsert leaves the value of an existing row alone.
+    /// Whether an upsert keeps the value that an existing row has in this column.
     pub(crate) unchanged: bool,
 }
 
-/// A connection.
+/// A connection to a database, with the operations that the source and the sink need.
 #[async_trait]
 pub(crate) trait Database: Send {
     fn dialect(&self) -> Dialect;
@@ -145,8 +146,8 @@ pub(crate) trait Database: Send {
         Ok(None)
     }
 
-    /// Applies the changes in order, in one transaction. It commits only while the task has its lease, so a successor's write of
-    /// the same rows comes later, or waits for their locks.
+    /// Applies the changes in order, in one transaction. The transaction commits only while the task has its lease, so
+    /// a successor task's write of the same rows comes later, or waits for the row locks.
     async fn write(&mut self, changes: &[Changes], task: &connect::SinkTaskContext) -> Result<()>;
 
     /// Whether these timestamp columns of a query compare in UTC instead of `db.timezone`.
@@ -206,7 +207,7 @@ impl RowSender {
 }
 
 /// Returns the indexes of these columns in a result set, ignoring case.
-pub(crate) fn places(names: &[String], columns: &[&str]) -> Result<Vec<usize>> {
+pub(crate) fn column_indexes(names: &[String], columns: &[&str]) -> Result<Vec<usize>> {
     let place = |name: &String| {
         let exact = columns.iter().position(|column| column == name);
         let place = exact.or_else(|| columns.iter().position(|column| column.eq_ignore_ascii_case(name)));

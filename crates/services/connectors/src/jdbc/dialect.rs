@@ -1,4 +1,4 @@
-//! Generates SQL for each dialect. It does no I/O.
+//! Generates SQL for each dialect, without any I/O.
 
 use connect::data::{Kind, Logical};
 use connect::{Error, Result, Schema};
@@ -7,7 +7,7 @@ use super::database::{Changes, InsertMode, TableId, Target};
 use crate::common::column_types::ColumnType;
 use crate::common::sql_datetime::{self, Zone};
 
-/// The function of each SQLite connection that reads a timestamp as the source's offsets have it.
+/// The SQL function, registered on each SQLite connection, that converts a timestamp to microseconds since the epoch.
 pub(super) const SQLITE_MICROS: &str = "ottla_epoch_micros";
 
 /// The schema parameter of a timestamp that is an instant.
@@ -21,9 +21,9 @@ pub(crate) enum Dialect {
     Sqlite,
 }
 
-/// A dialect, and whether names are quoted: `quote.sql.identifiers`.
+/// Formats names, literals and DDL statements for one dialect. `quoted` is the setting `quote.sql.identifiers`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Writing {
+pub(crate) struct SqlFormatter {
     pub(crate) dialect: Dialect,
     pub(crate) quoted: bool,
     pub(crate) zone: Zone,
@@ -34,8 +34,8 @@ pub(crate) struct NewColumn<'a> {
     pub(crate) name: &'a str,
     pub(crate) schema: &'a Schema,
     pub(crate) key: bool,
-    /// Whether it gets the source's own type where the database has that. Unless it is a key, it then allows null, because the source
-    /// may rename or drop it.
+    /// Whether the column gets the source's own type where the database has that type. Unless the column is a key, it
+    /// then also allows null, because the source may rename or drop it.
     pub(crate) follows_source: bool,
 }
 
@@ -45,12 +45,13 @@ impl NewColumn<'_> {
     }
 }
 
-impl Writing {
-    /// Formats an identifier. One with special characters is always quoted: it comes from records, and must
+impl SqlFormatter {
+    /// Formats an identifier. A name with special characters is always quoted, because it comes from records and must
     /// not inject SQL.
     pub(crate) fn name(&self, name: &str) -> String {
-        let letter = |one: char| one.is_alphanumeric() || one == '_';
-        let plain = name.chars().all(letter) && !name.starts_with(|one: char| one.is_ascii_digit());
+        let letter = |character: char| character.is_alphanumeric() || character == '_';
+        let plain =
+            name.chars().all(letter) && !name.starts_with(|character: char| character.is_ascii_digit());
         match self.dialect {
             _ if !self.quoted && plain && !name.is_empty() => name.to_owned(),
             Dialect::MySql => format!("`{}`", name.replace('`', "``")),
@@ -68,7 +69,7 @@ impl Writing {
     }
 
     /// Formats a timestamp literal for a comparison.
-    pub(crate) fn moment(&self, micros: i64) -> String {
+    pub(crate) fn timestamp(&self, micros: i64) -> String {
         match self.dialect {
             // The offset is ignored in a comparison with a column that has no time zone.
             Dialect::PostgreSql => format!("'{}'", sql_datetime::write_timestamp(micros, self.zone, true)),
@@ -78,16 +79,17 @@ impl Writing {
     }
 
     /// Returns the expression for a row's timestamp: the first of these columns that is not null.
-    pub(crate) fn moment_of(&self, columns: &[String]) -> String {
-        let columns: Vec<_> = columns.iter().map(|column| self.moment_column(column)).collect();
+    pub(crate) fn timestamp_expression(&self, columns: &[String]) -> String {
+        let columns: Vec<_> = columns.iter().map(|column| self.timestamp_column(column)).collect();
         match &columns[..] {
-            [one] => one.clone(),
+            [column] => column.clone(),
             all => format!("COALESCE({})", all.join(",")),
         }
     }
 
-    /// SQLite has no timestamp type, so a column holds milliseconds or text.
-    fn moment_column(&self, column: &str) -> String {
+    /// Returns the expression for one timestamp column. SQLite has no timestamp type, so a column there holds
+    /// milliseconds or text, and needs a conversion.
+    fn timestamp_column(&self, column: &str) -> String {
         let name = self.name(column);
         match self.dialect {
             Dialect::Sqlite => format!("{SQLITE_MICROS}({name})"),
@@ -104,8 +106,8 @@ impl Writing {
             parts.push(format!("PRIMARY KEY({})", keys.join(",")));
         }
         // The default character set of older servers does not cover Unicode.
-        let letters = if self.dialect == Dialect::MySql { " DEFAULT CHARACTER SET utf8mb4" } else { "" };
-        Ok(format!("CREATE TABLE {table} ({}){letters}", parts.join(",")))
+        let charset = if self.dialect == Dialect::MySql { " DEFAULT CHARACTER SET utf8mb4" } else { "" };
+        Ok(format!("CREATE TABLE {table} ({}){charset}", parts.join(",")))
     }
 
     /// Returns one `ALTER TABLE` statement per column, a form that all dialects accept.
@@ -132,19 +134,21 @@ impl Writing {
         }
     }
 
+    /// Returns a column's definition for `CREATE TABLE` or `ALTER TABLE`.
     fn definition(&self, column: &NewColumn<'_>) -> Result<String> {
         let schema = column.schema;
         let kind = source_type_name(self.dialect, schema)
             .filter(|_| column.follows_source)
             .map_or_else(|| type_name(self.dialect, schema, column.key), Ok)
             .map_err(|error| error.within(format!("column {}", column.name)))?;
+
         let mut text = format!("{} {kind}", self.name(column.name));
         match &schema.default {
             Some(_) if kind == "JSON" || kind.starts_with("BIT") => {}
             Some(value) if kind == "INTERVAL" => {
                 text.push_str(&format!(" DEFAULT '{} microseconds'", value.as_i64().unwrap_or(0)))
             }
-            // In quotes, 0 is the year 2000.
+            // The default has no quotes, because MySQL reads `'0'` as the year 2000.
             Some(connect::Value::Int32(year)) if kind == "YEAR" => text.push_str(&format!(" DEFAULT {year}")),
             // MySQL takes no literal defaults for long types.
             Some(value)
@@ -154,6 +158,7 @@ impl Writing {
             }
             _ => {}
         }
+
         let required = column.key || column.is_required();
         text.push_str(match (required, self.dialect) {
             (true, _) => " NOT NULL",
@@ -191,7 +196,7 @@ impl Writing {
                 self.zone,
                 self.dialect == Dialect::PostgreSql,
             ),
-            // An unconstrained column pads its numbers with zeros.
+            // A value from an unconstrained column is padded with zeros to a large scale, so the zeros are removed.
             Value::Decimal(number) if number.scale > 30 => number.normalized().to_plain_string(),
             Value::Decimal(number) => number.to_plain_string(),
             Value::Float32(value) => value.to_string(),
@@ -203,11 +208,13 @@ impl Writing {
     }
 }
 
-/// Keys that differ in case, accents or trailing spaces stay distinct. MySQL and MariaDB name that collation differently.
+/// MySQL's column type for a text key. The collation keeps keys distinct that differ in case, accents or trailing
+/// spaces. MySQL and MariaDB name that collation differently.
 const MYSQL_TEXT_KEY: &str =
     "VARCHAR(256) /*!80017 COLLATE utf8mb4_0900_bin */ /*M!100202 COLLATE utf8mb4_nopad_bin */";
 
-/// The types that the original connector widens to text, bytes or a number. An enum stays text, because its source may add labels.
+/// Returns the exact SQL type for a source type that Confluent's connector would widen to text, bytes or a number. An
+/// enum stays text, because its source may add labels.
 fn source_type_name(dialect: Dialect, schema: &Schema) -> Option<String> {
     use Dialect::{MySql, PostgreSql};
     if let (Kind::Array(of), PostgreSql) = (&schema.kind, dialect)
@@ -306,6 +313,7 @@ impl Changes {
         if self.mode != InsertMode::Upsert {
             return insert;
         }
+
         let keys = self.key_columns();
         let values: Vec<_> = self.value_columns().iter().filter(|column| !column.unchanged).collect();
         let set = |new: &dyn Fn(&str) -> String| {
@@ -315,6 +323,7 @@ impl Changes {
                 .collect::<Vec<_>>()
                 .join(",")
         };
+
         match dialect {
             Dialect::MySql if values.is_empty() => {
                 format!("{insert} ON DUPLICATE KEY UPDATE {0}={0}", keys.first().map_or("", |key| &key.name))
@@ -351,8 +360,8 @@ impl Changes {
 mod tests {
     use super::*;
 
-    fn writing(dialect: Dialect) -> Writing {
-        Writing { dialect, quoted: true, zone: Zone::default() }
+    fn formatter(dialect: Dialect) -> SqlFormatter {
+        SqlFormatter { dialect, quoted: true, zone: Zone::default() }
     }
 
     #[test]
@@ -374,7 +383,7 @@ mod tests {
                         follows_source: false,
                     })
                     .into();
-            assert_eq!(writing(dialect).create_table("t", &columns).unwrap(), expect);
+            assert_eq!(formatter(dialect).create_table("t", &columns).unwrap(), expect);
         };
         check(
             Dialect::PostgreSql,
@@ -399,7 +408,7 @@ mod tests {
             (Dialect::PostgreSql, true, r#""y" INT DEFAULT '0'"#),
         ] {
             let column = NewColumn { name: "y", schema: &schema, key: false, follows_source };
-            assert_eq!(writing(dialect).definition(&column).unwrap(), expected);
+            assert_eq!(formatter(dialect).definition(&column).unwrap(), expected);
         }
     }
 

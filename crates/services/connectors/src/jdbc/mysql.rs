@@ -13,10 +13,10 @@ use mysql_async::{Conn, OptsBuilder, Params, TxOpts, Value as Sql};
 use tokio::sync::Mutex;
 
 use super::database::{
-    Changes, Database, InsertMode, Query, Row, RowSender, Rows, TableColumn, TableId, places,
+    Changes, Database, InsertMode, Query, Row, RowSender, Rows, TableColumn, TableId, column_indexes,
 };
-use super::dialect::{Dialect, Writing};
-use super::types::{ColumnType, Reading};
+use super::dialect::{Dialect, SqlFormatter};
+use super::types::{ColumnType, ReadOptions};
 use crate::common::jdbc_url::Address;
 use crate::common::jdbc_url::Login;
 use crate::common::sql_datetime::{self, Zone};
@@ -32,10 +32,10 @@ pub(crate) struct MySql {
     years_are_dates: bool,
 }
 
-/// `zeroDateTimeBehavior`.
+/// The URL parameter `zeroDateTimeBehavior`: what to do with the date `0000-00-00`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ZeroDates {
-    /// A lossy null where the column allows one.
+    /// A zero date becomes null with a warning if the column allows null, and is an error otherwise.
     Unset,
     /// Date columns are optional even if declared NOT NULL.
     ConvertToNull,
@@ -67,10 +67,10 @@ impl ZeroDates {
     }
 }
 
-/// The server's limit.
+/// The server's limit of parameters in one prepared statement.
 const PARAMETERS_MAX: usize = 65_535;
 
-/// The maximum number of rows per statement. More are not faster.
+/// The maximum number of rows per statement. Larger statements are not faster.
 const ROWS_MAX: usize = 500;
 
 /// The maximum size of one statement, well below the server's `max_allowed_packet`.
@@ -88,7 +88,8 @@ pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Res
         ]
         .map(str::to_owned),
     );
-    let mut refused = Error::config("no host is named");
+
+    let mut last_error = Error::config("no host is named");
     for (host, port) in &address.hosts {
         let port = port.unwrap_or(3306);
         let options = OptsBuilder::default()
@@ -115,11 +116,11 @@ pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Res
                     zero_dates,
                 });
             }
-            Ok(Err(error)) => refused = failed(&what, &error),
-            Err(_) => refused = Error::retriable(format!("cannot {what}: there is no answer")),
+            Ok(Err(error)) => last_error = failed(&what, &error),
+            Err(_) => last_error = Error::retriable(format!("cannot {what}: there is no answer")),
         }
     }
-    Err(refused)
+    Err(last_error)
 }
 
 /// Returns the connection and the time zone of its session.
@@ -140,7 +141,7 @@ async fn open(
 
 /// Converts a server or driver error, and classifies it by its code.
 fn failed(what: &str, error: &mysql_async::Error) -> Error {
-    let mysql_async::Error::Server(said) = error else {
+    let mysql_async::Error::Server(server_error) = error else {
         let text = match error {
             mysql_async::Error::Io(error) => error.to_string(),
             mysql_async::Error::Driver(error) => error.to_string(),
@@ -148,16 +149,17 @@ fn failed(what: &str, error: &mysql_async::Error) -> Error {
         };
         return Error::retriable(format!("cannot {what}: {text}"));
     };
-    let text = format!("cannot {what}: {} (error {})", said.message, said.code);
-    match said.code {
+
+    let text = format!("cannot {what}: {} (error {})", server_error.message, server_error.code);
+    match server_error.code {
         // Too many connections, server shutdown, lock wait timeout, deadlock, read-only mode, interrupted
         // query.
         1040 | 1053 | 1203 | 1205 | 1213 | 1290 | 1317 => Error::retriable(text),
         // Null, duplicate key, out of range, invalid value, no default, division by zero, too long, invalid
         // JSON, failed constraint.
         1048 | 1062 | 1264 | 1265 | 1292 | 1364 | 1365 | 1366 | 1406 | 3140 | 4025 => Error::data(text),
-        _ if matches!(said.state.get(..2), Some("22" | "23")) => Error::data(text),
-        _ if said.state.starts_with("08") => Error::retriable(text),
+        _ if matches!(server_error.state.get(..2), Some("22" | "23")) => Error::data(text),
+        _ if server_error.state.starts_with("08") => Error::retriable(text),
         _ => Error::fatal(text),
     }
 }
@@ -237,17 +239,19 @@ impl Database for MySql {
                 kind,
                 nullable: nullable == "YES",
                 key: key == "PRI",
-                automatic: extra.contains("auto_increment"),
+                is_auto_increment: extra.contains("auto_increment"),
             };
         Ok(rows.into_iter().map(column).collect())
     }
 
-    /// A table has no id, but its server has. Replicas have none, because a load balancer may alternate between them.
+    /// Identifies the server, because a MySQL table has no id. Returns `None` for a replica or a list of hosts,
+    /// because connections may alternate between servers.
     async fn table_identity(&mut self, _table: &TableId) -> Result<Option<String>> {
         let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_only', 'innodb_read_only', 'server_id', 'server_uuid')";
         let rows: Vec<(String, String)> =
             self.conn.lock().await.query(sql).await.map_err(|error| failed("identify the server", &error))?;
-        let value = |name: &str| rows.iter().find(|(own, _)| own == name).map(|(_, value)| value.clone());
+        let value =
+            |name: &str| rows.iter().find(|(variable, _)| variable == name).map(|(_, value)| value.clone());
         let is_replica = rows.iter().any(|(_, value)| value == "ON");
         Ok(value("server_uuid").or_else(|| value("server_id")).filter(|_| !is_replica && self.has_one_host))
     }
@@ -267,20 +271,25 @@ impl Database for MySql {
         let (describe, described) = tokio::sync::oneshot::channel();
         let (session_zone, zero_dates) = (self.session_zone, self.zero_dates);
         let years_are_dates = self.years_are_dates;
+
         // The result set borrows the connection, so both move to the task that reads the rows.
         tokio::spawn(async move {
             let mut rows = match conn.exec_iter(query.sql.as_str(), ()).await {
                 Ok(rows) => rows,
                 Err(error) => return drop(describe.send(Err(failed(&what, &error)))),
             };
+
             let columns = rows.columns().unwrap_or_default();
             let kinds: Vec<_> = columns.iter().map(|column| column_type(column, years_are_dates)).collect();
             let names = columns.iter().map(mysql_async::Column::name_str).collect::<Vec<_>>();
-            let moments = match places(&query.moments, &names.iter().map(|name| &**name).collect::<Vec<_>>())
-            {
-                Ok(moments) => moments,
+            let timestamp_columns = match column_indexes(
+                &query.timestamp_columns,
+                &names.iter().map(|name| &**name).collect::<Vec<_>>(),
+            ) {
+                Ok(timestamp_columns) => timestamp_columns,
                 Err(error) => return drop(describe.send(Err(error))),
             };
+
             let fields = columns.iter().zip(&kinds).map(|(column, kind)| {
                 let schema = kind.schema(&query.reading);
                 let required = column.flags().contains(ColumnFlags::NOT_NULL_FLAG)
@@ -293,14 +302,22 @@ impl Database for MySql {
             if describe.send(Ok(schema.into())).is_err() {
                 return;
             }
+
             let result = loop {
                 let row = match rows.next().await {
                     Ok(Some(row)) => row.unwrap().into_iter().zip(&kinds).map(as_text).collect::<Vec<_>>(),
                     Ok(None) => break Ok(()),
                     Err(error) => break Err(failed(&what, &error)),
                 };
-                let full =
-                    sender.add(read_row(&row, &columns, &kinds, &moments, &query, session_zone, zero_dates));
+                let full = sender.add(read_row(
+                    &row,
+                    &columns,
+                    &kinds,
+                    &timestamp_columns,
+                    &query,
+                    session_zone,
+                    zero_dates,
+                ));
                 if let Some(full) = full
                     && !sender.send(full).await
                 {
@@ -309,6 +326,7 @@ impl Database for MySql {
             };
             sender.finish(result).await;
         });
+
         let schema = described.await.map_err(|_| Error::fatal("the connection is gone"))??;
         Ok(Rows { schema, batches })
     }
@@ -321,6 +339,7 @@ impl Database for MySql {
         if self.session_zone == self.zone || names.is_empty() {
             return Ok(false);
         }
+
         let statement = self
             .conn
             .lock()
@@ -328,6 +347,7 @@ impl Database for MySql {
             .prep(query)
             .await
             .map_err(|error| failed(&format!("run {query}"), &error))?;
+
         let columns = statement.columns();
         let named = columns
             .iter()
@@ -344,11 +364,11 @@ impl Database for MySql {
     async fn write(&mut self, changes: &[Changes], task: &SinkTaskContext) -> Result<()> {
         let mut conn = self.conn.lock().await;
         let failed = |error: mysql_async::Error| failed("write rows", &error);
-        let writing = Writing { dialect: Dialect::MySql, quoted: true, zone: self.zone };
+        let formatter = SqlFormatter { dialect: Dialect::MySql, quoted: true, zone: self.zone };
         // A transaction that is dropped before its commit is rolled back.
         let mut transaction = conn.start_transaction(TxOpts::default()).await.map_err(failed)?;
         for change in changes {
-            let written = write_one(&mut transaction, change, &writing, self.session_zone).await;
+            let written = write_table(&mut transaction, change, &formatter, self.session_zone).await;
             written.map_err(|error| failed(error).within(&change.table))?;
         }
         task.check_lease()?;
@@ -379,7 +399,7 @@ fn read_row(
     row: &[Sql],
     columns: &[mysql_async::Column],
     kinds: &[ColumnType],
-    moments: &[usize],
+    timestamp_columns: &[usize],
     query: &Query,
     session_zone: Zone,
     zero_dates: ZeroDates,
@@ -387,7 +407,7 @@ fn read_row(
     let reading = &query.reading;
     let zone = |column| if is_instant(column) { session_zone } else { reading.zone };
     let values = row.iter().zip(columns).zip(kinds).map(|((cell, column), kind)| {
-        let reading = &Reading { zone: zone(column), ..*reading };
+        let reading = &ReadOptions { zone: zone(column), ..*reading };
         Ok(match cell {
             Sql::NULL => Value::Null,
             // BIT(1) arrives as a byte.
@@ -409,48 +429,50 @@ fn read_row(
             other => Value::String(other.as_sql(true)),
         })
     });
-    let moment = moments.iter().find_map(|index| match &row[*index] {
+
+    let timestamp = timestamp_columns.iter().find_map(|index| match &row[*index] {
         Sql::Bytes(bytes) => {
             sql_datetime::read_timestamp(std::str::from_utf8(bytes).ok()?, zone(&columns[*index]))
         }
         _ => None,
     });
-    Row::new(values, moment)
+    Row::new(values, timestamp)
 }
 
-/// Switches the session to UTC if a TIMESTAMP is in the hour that repeats when daylight saving time ends.
-async fn write_one(
+/// Writes the changes of one table. Switches the session to UTC if a TIMESTAMP is in the hour that repeats when
+/// daylight saving time ends.
+async fn write_table(
     conn: &mut mysql_async::Transaction<'_>,
     changes: &Changes,
-    writing: &Writing,
+    formatter: &SqlFormatter,
     session_zone: Zone,
 ) -> mysql_async::Result<()> {
     let is_ambiguous = |(value, column): (&Value, &super::database::Target)| {
         let micros = match value {
             _ if !column.kind.starts_with("timestamp") => None,
             Value::Timestamp(ms) => ms.checked_mul(1000),
-            other => other.as_str().and_then(|text| sql_datetime::read_timestamp(text, writing.zone)),
+            other => other.as_str().and_then(|text| sql_datetime::read_timestamp(text, formatter.zone)),
         };
         micros.is_some_and(|micros| session_zone.is_repeated(micros))
     };
-    if session_zone == Zone::default()
-        || !changes
-            .deletes
-            .iter()
-            .chain(&changes.rows)
-            .any(|row| row.iter().zip(&changes.columns).any(is_ambiguous))
-    {
-        return write_in_zone(conn, changes, writing, session_zone).await;
+
+    let mut rows = changes.deletes.iter().chain(&changes.rows);
+    let needs_utc =
+        session_zone != Zone::default() && rows.any(|row| row.iter().zip(&changes.columns).any(is_ambiguous));
+    if !needs_utc {
+        return write_in_zone(conn, changes, formatter, session_zone).await;
     }
+
+    // The session's time zone is restored even if the write fails.
     conn.query_drop("SET time_zone='+00:00'").await?;
-    let written = write_in_zone(conn, changes, writing, Zone::default()).await;
+    let written = write_in_zone(conn, changes, formatter, Zone::default()).await;
     written.and(conn.query_drop(format!("SET time_zone='{session_zone}'")).await)
 }
 
 async fn write_in_zone(
     conn: &mut mysql_async::Transaction<'_>,
     changes: &Changes,
-    writing: &Writing,
+    formatter: &SqlFormatter,
     session_zone: Zone,
 ) -> mysql_async::Result<()> {
     let convert = |(value, column): (&Value, &super::database::Target)| {
@@ -461,21 +483,23 @@ async fn write_in_zone(
             Value::String(text)
                 if is_instant || column.kind.starts_with("datetime") && text.ends_with('Z') =>
             {
-                sql_datetime::read_timestamp(text, writing.zone)
+                sql_datetime::read_timestamp(text, formatter.zone)
             }
             _ => None,
         };
-        let zone = if is_instant { session_zone } else { writing.zone };
+        let zone = if is_instant { session_zone } else { formatter.zone };
         micros.map_or_else(
-            || parameter(value, writing),
+            || parameter(value, formatter),
             |micros| sql_datetime::write_timestamp(micros, zone, false).into(),
         )
     };
     let parameters = |row: &[Value]| row.iter().zip(&changes.columns).map(convert).collect::<Vec<_>>();
+
     if !changes.deletes.is_empty() {
         let rows = changes.deletes.iter().map(|row| Params::Positional(parameters(row)));
         conn.exec_batch(changes.delete_row(), rows).await?;
     }
+
     if changes.mode == InsertMode::Update && !changes.rows.is_empty() {
         let rows = changes.rows.iter().map(|row| {
             let mut values = parameters(row);
@@ -484,8 +508,9 @@ async fn write_in_zone(
         });
         return conn.exec_batch(changes.update_row(), rows).await;
     }
+
     let width = changes.columns.len();
-    let places = format!("({})", vec!["?"; width].join(","));
+    let placeholders = format!("({})", vec!["?"; width].join(","));
     let rows_max = (PARAMETERS_MAX / width.max(1)).clamp(1, ROWS_MAX);
     let mut rows = changes.rows.iter().peekable();
     while rows.peek().is_some() {
@@ -499,13 +524,14 @@ async fn write_in_zone(
             values.extend(row);
             count += 1;
         }
-        let sql = changes.insert(Dialect::MySql, &format!("VALUES {}", vec![&*places; count].join(",")));
+        let sql =
+            changes.insert(Dialect::MySql, &format!("VALUES {}", vec![&*placeholders; count].join(",")));
         conn.exec_drop(sql, Params::Positional(values)).await?;
     }
     Ok(())
 }
 
-fn parameter(value: &Value, writing: &Writing) -> Sql {
+fn parameter(value: &Value, formatter: &SqlFormatter) -> Sql {
     match value {
         Value::Null => Sql::NULL,
         Value::Int8(value) => Sql::Int((*value).into()),
@@ -517,6 +543,6 @@ fn parameter(value: &Value, writing: &Writing) -> Sql {
         Value::Float64(value) => Sql::Double(*value),
         Value::String(text) => Sql::Bytes(text.clone().into_bytes()),
         Value::Bytes(bytes) => Sql::Bytes(bytes.to_vec()),
-        other => Sql::Bytes(writing.text(other).into_bytes()),
+        other => Sql::Bytes(formatter.text(other).into_bytes()),
     }
 }

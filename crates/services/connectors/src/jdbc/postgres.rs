@@ -10,10 +10,10 @@ use tokio_postgres::types::{Format, IsNull, Kind, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, SimpleQueryMessage, Statement};
 
 use super::database::{
-    Changes, Database, InsertMode, Query, Row, RowSender, Rows, TableColumn, TableId, places,
+    Changes, Database, InsertMode, Query, Row, RowSender, Rows, TableColumn, TableId, column_indexes,
 };
-use super::dialect::{Dialect, Writing};
-use super::types::{ColumnType, Reading};
+use super::dialect::{Dialect, SqlFormatter};
+use super::types::{ColumnType, ReadOptions};
 use crate::common::jdbc_url::Address;
 use crate::common::jdbc_url::Login;
 use crate::common::postgres::{failed, numeric_limits, open};
@@ -101,7 +101,7 @@ impl Database for PostgreSql {
 
     async fn table_identity(&mut self, table: &TableId) -> Result<Option<String>> {
         let sql = "SELECT d.oid || '.' || c.oid FROM pg_class c, pg_database d WHERE c.oid = to_regclass($1) AND c.relkind IN ('r', 'p') AND d.datname = current_database()";
-        let name = Writing { dialect: Dialect::PostgreSql, quoted: true, zone: self.zone }.table(table);
+        let name = SqlFormatter { dialect: Dialect::PostgreSql, quoted: true, zone: self.zone }.table(table);
         let row = self.client.query_opt(sql, &[&name]).await;
         Ok(row.map_err(|error| failed(&format!("identify {name}"), &error))?.map(|row| row.get(0)))
     }
@@ -114,7 +114,7 @@ impl Database for PostgreSql {
                    FROM pg_attribute a LEFT JOIN pg_index i ON i.indrelid = a.attrelid AND i.indisprimary \
                    LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum \
                    WHERE a.attrelid = to_regclass($1) AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum";
-        let name = Writing { dialect: Dialect::PostgreSql, quoted: true, zone: self.zone }.table(table);
+        let name = SqlFormatter { dialect: Dialect::PostgreSql, quoted: true, zone: self.zone }.table(table);
         let rows = self.client.query(sql, &[&name]).await;
         let rows = rows.map_err(|error| failed(&format!("read the columns of {name}"), &error))?;
         let column = |row: tokio_postgres::Row| TableColumn {
@@ -122,7 +122,7 @@ impl Database for PostgreSql {
             kind: row.get(1),
             nullable: row.get(2),
             key: row.get(3),
-            automatic: row.get(4),
+            is_auto_increment: row.get(4),
         };
         Ok(rows.into_iter().map(column).collect())
     }
@@ -139,12 +139,14 @@ impl Database for PostgreSql {
         let what = format!("run {}", query.sql);
         let described = self.client.prepare(&query.sql).await.map_err(|error| failed(&what, &error))?;
         let required = self.required(&described).await.map_err(|error| failed(&what, &error))?;
+
         // Outer joins and grouping sets produce nulls in NOT NULL columns, and the server does not say in which.
         let sql = query.sql.to_ascii_lowercase();
         let adds_nulls = query.name.is_none()
             && sql
-                .split(|one: char| !one.is_alphanumeric() && one != '_')
+                .split(|character: char| !character.is_alphanumeric() && character != '_')
                 .any(|word| ["left", "right", "full", "rollup", "cube", "grouping"].contains(&word));
+
         let columns: Vec<_> = described
             .columns()
             .iter()
@@ -158,7 +160,8 @@ impl Database for PostgreSql {
         let mut schema = Schema::structure(fields);
         schema.name = query.name.clone();
         let names: Vec<_> = described.columns().iter().map(tokio_postgres::Column::name).collect();
-        let moments = places(&query.moments, &names)?;
+        let timestamp_columns = column_indexes(&query.timestamp_columns, &names)?;
+
         let rows = self.client.simple_query_raw(&query.sql).await.map_err(|error| failed(&what, &error))?;
         let (mut sender, batches) = RowSender::new(query.batch);
         tokio::spawn(async move {
@@ -173,7 +176,7 @@ impl Database for PostgreSql {
                     None => break Ok(()),
                 };
                 let texts = (0..row.len()).map(|index| row.get(index));
-                let full = sender.add(read_row(texts, &columns, &moments, &query.reading));
+                let full = sender.add(read_row(texts, &columns, &timestamp_columns, &query.reading));
                 if let Some(full) = full
                     && !sender.send(full).await
                 {
@@ -195,20 +198,22 @@ impl Database for PostgreSql {
         // A single statement needs no explicit transaction.
         let parts = changes
             .iter()
-            .map(|one| usize::from(!one.deletes.is_empty()) + usize::from(!one.rows.is_empty()));
-        let together = parts.sum::<usize>() > 1;
-        if together {
+            .map(|change| usize::from(!change.deletes.is_empty()) + usize::from(!change.rows.is_empty()));
+        let needs_transaction = parts.sum::<usize>() > 1;
+        if needs_transaction {
             self.client.batch_execute("BEGIN").await.map_err(failed)?;
         }
+
         for change in changes {
-            if let Err(error) = self.write_one(change, task).await {
-                if together {
+            if let Err(error) = self.write_table(change, task).await {
+                if needs_transaction {
                     let _ = self.client.batch_execute("ROLLBACK").await;
                 }
                 return Err(error.within(&change.table));
             }
         }
-        if together {
+
+        if needs_transaction {
             if let Err(error) = task.check_lease() {
                 let _ = self.client.batch_execute("ROLLBACK").await;
                 return Err(error);
@@ -223,38 +228,40 @@ impl Database for PostgreSql {
 fn read_row<'a>(
     texts: impl Iterator<Item = Option<&'a str>> + Clone,
     columns: &[ColumnType],
-    moments: &[usize],
-    reading: &Reading,
+    timestamp_columns: &[usize],
+    reading: &ReadOptions,
 ) -> Row {
     let value = |(text, kind): (Option<&str>, &ColumnType)| match text {
         Some(text) => kind.read(text.as_bytes(), reading),
         None => Ok(Value::Null),
     };
     let values = texts.clone().zip(columns).map(value);
-    let moment = |index: &usize| texts.clone().nth(*index).flatten();
-    let moment =
-        moments.iter().find_map(moment).and_then(|text| sql_datetime::read_timestamp(text, reading.zone));
-    Row::new(values, moment)
+    let timestamp = |index: &usize| texts.clone().nth(*index).flatten();
+    let timestamp = timestamp_columns
+        .iter()
+        .find_map(timestamp)
+        .and_then(|text| sql_datetime::read_timestamp(text, reading.zone));
+    Row::new(values, timestamp)
 }
 
 impl PostgreSql {
     /// Returns which columns of a result set are declared NOT NULL in their tables.
     async fn required(&self, described: &Statement) -> std::result::Result<Vec<bool>, tokio_postgres::Error> {
-        let places = || described.columns().iter().map(|column| (column.table_oid(), column.column_id()));
+        let origins = || described.columns().iter().map(|column| (column.table_oid(), column.column_id()));
         let mut tables: Vec<u32> =
-            places().filter_map(|(table, _)| table).filter(|table| *table != 0).collect();
+            origins().filter_map(|(table, _)| table).filter(|table| *table != 0).collect();
         tables.sort_unstable();
         tables.dedup();
         let sql = "SELECT attrelid, attnum FROM pg_attribute WHERE attrelid = ANY($1) AND attnotnull";
         let rows = if tables.is_empty() { Vec::new() } else { self.client.query(sql, &[&tables]).await? };
         let known: std::collections::HashSet<(u32, i16)> =
             rows.iter().map(|row| (row.get(0), row.get(1))).collect();
-        Ok(places()
-            .map(|place| matches!(place, (Some(table), Some(column)) if known.contains(&(table, column))))
+        Ok(origins()
+            .map(|origin| matches!(origin, (Some(table), Some(column)) if known.contains(&(table, column))))
             .collect())
     }
 
-    async fn write_one(&mut self, changes: &Changes, task: &SinkTaskContext) -> Result<()> {
+    async fn write_table(&mut self, changes: &Changes, task: &SinkTaskContext) -> Result<()> {
         if !changes.deletes.is_empty() {
             let (source, selected) = unnested(changes, changes.keys);
             let keys = conditions(changes);
@@ -264,6 +271,7 @@ impl PostgreSql {
             );
             self.write_columns(&sql, changes, &changes.deletes, task).await?;
         }
+
         if changes.rows.is_empty() {
             return Ok(());
         }
@@ -303,23 +311,25 @@ impl PostgreSql {
                 statement
             }
         };
-        let writing = Writing { dialect: Dialect::PostgreSql, quoted: true, zone: self.zone };
+
+        let formatter = SqlFormatter { dialect: Dialect::PostgreSql, quoted: true, zone: self.zone };
         let width = statement.params().len();
         let columns: Vec<_> = (0..width)
             .map(|index| {
                 let values = rows.iter().map(|row| &row[index]);
-                Text(array(values, &writing, changes.columns[index].kind.ends_with("[]")))
+                Text(array(values, &formatter, changes.columns[index].kind.ends_with("[]")))
             })
             .collect();
         let parameters: Vec<_> = columns.iter().map(|column| column as &(dyn ToSql + Sync)).collect();
-        // A single statement commits by itself.
+
+        // The lease is checked before each statement, because a statement outside a transaction commits at once.
         task.check_lease()?;
         self.client.execute(&statement, &parameters).await.map(drop).map_err(failed)
     }
 }
 
-/// `unnest($1::text[],…) AS u(u0,…)` and `u0::int4 AS c0,…` of the first columns. An array of arrays would lose its rows, so arrays travel
-/// as text.
+/// Returns the SQL fragments `unnest($1::text[],…) AS u(u0,…)` and `u0::int4 AS c0,…` for the first `count` columns.
+/// `unnest` would flatten an array of arrays, so the values of an array column are sent as text.
 fn unnested(changes: &Changes, count: usize) -> (String, String) {
     let (mut arrays, mut names, mut selected) = (Vec::new(), Vec::new(), Vec::new());
     for (index, column) in changes.columns[..count].iter().enumerate() {
@@ -335,13 +345,15 @@ fn unnested(changes: &Changes, count: usize) -> (String, String) {
     (format!("unnest({}) AS u({})", arrays.join(","), names.join(",")), selected.join(","))
 }
 
+/// Returns the condition that joins the table `t` to the unnested rows `s` by key.
 fn conditions(changes: &Changes) -> String {
     let equal = |index: usize| format!("t.{}=s.c{index}", changes.columns[index].name);
     (0..changes.keys).map(equal).collect::<Vec<_>>().join(" AND ")
 }
 
-/// `{"one",NULL,…}`; the elements of a column of arrays are such texts themselves.
-fn array<'a>(values: impl Iterator<Item = &'a Value>, writing: &Writing, nested: bool) -> String {
+/// Formats values as an array literal, such as `{"one",NULL}`. With `nested`, each value that is an array becomes such
+/// a literal itself, in quotes.
+fn array<'a>(values: impl Iterator<Item = &'a Value>, formatter: &SqlFormatter, nested: bool) -> String {
     let mut text = String::from("{");
     for value in values {
         if text.len() > 1 {
@@ -353,9 +365,9 @@ fn array<'a>(values: impl Iterator<Item = &'a Value>, writing: &Writing, nested:
                 use std::fmt::Write;
                 let _ = write!(text, "{value}");
             }
-            Value::Array(values) if nested => quote(&mut text, &array(values.iter(), writing, false)),
+            Value::Array(values) if nested => quote(&mut text, &array(values.iter(), formatter, false)),
             Value::String(value) => quote(&mut text, value),
-            other => quote(&mut text, &writing.text(other)),
+            other => quote(&mut text, &formatter.text(other)),
         }
     }
     text.push('}');

@@ -24,7 +24,7 @@ use connect::{
     SinkTaskContext, Tasks, async_trait,
 };
 
-use super::Connecting;
+use super::ConnectionSettings;
 use super::database::{Database, Query};
 use auto_create_evolve::Structure;
 use batch::Batches;
@@ -137,7 +137,8 @@ pub(crate) const PLUGIN: Plugin = Plugin {
     tasks: Tasks::Sink(|| Box::<JdbcSinkTask>::default()),
 };
 
-/// `setting` selects the source of the primary key.
+/// Checks that the source of the primary key suits the insert mode and deletes. `setting` is the name of the setting
+/// that selects that source.
 fn check_key_mode(validation: &mut Validation, setting: &str) {
     let [mode, keys, deletes] = ["insert.mode", setting, "delete.enabled"]
         .map(|name| validation.value(name).unwrap_or_default().to_ascii_lowercase());
@@ -173,13 +174,13 @@ impl Connector for JdbcSink {
 #[derive(Default)]
 struct JdbcSinkTask {
     context: SinkTaskContext,
-    connecting: Option<Connecting>,
+    connection_settings: Option<ConnectionSettings>,
     database: Option<Box<dyn Database>>,
     columns: Columns,
     structure: Structure,
     batch_size: usize,
     retries: usize,
-    tries: usize,
+    failed_attempts: usize,
     backoff: Duration,
 }
 
@@ -195,11 +196,12 @@ impl SinkTask for JdbcSinkTask {
 
     async fn destination_content(&mut self, record: &SinkRecord) -> Result<DestinationContent> {
         let table = self.structure.table_of(&record.record.topic);
-        let sql = format!("SELECT 1 AS one FROM {} LIMIT 1", self.structure.writing().table(&table));
-        let database = connected(&mut self.database, self.connecting.as_ref()).await?;
+        let sql = format!("SELECT 1 AS one FROM {} LIMIT 1", self.structure.formatter().table(&table));
+        let database = connected(&mut self.database, self.connection_settings.as_ref()).await?;
         if database.columns(&table).await?.is_empty() {
             return Ok(DestinationContent::Empty);
         }
+
         let mut rows = database.select(Query { sql, ..Query::default() }).await?;
         let mut has_rows = false;
         while let Some(batch) = rows.batches.recv().await {
@@ -209,27 +211,31 @@ impl SinkTask for JdbcSinkTask {
     }
 
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
-        let connecting = Connecting::of(config)?;
-        let database = connecting.patiently().await?;
+        let connection_settings = ConnectionSettings::of(config)?;
+        let database = connection_settings.connect_with_retries().await?;
         self.columns = Columns::of(config, context.detects_formats());
         self.structure =
-            Structure::of(config, database.dialect(), connecting.zone, context.detects_formats())?;
+            Structure::of(config, database.dialect(), connection_settings.zone, context.detects_formats())?;
         self.batch_size = config.size("batch.size").max(1);
         self.retries = config.size("max.retries");
         self.backoff = config.millis("retry.backoff.ms");
-        (self.context, self.connecting, self.database) = (context, Some(connecting), Some(database));
+        self.context = context;
+        self.connection_settings = Some(connection_settings);
+        self.database = Some(database);
         Ok(())
     }
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         for records in records.chunks(self.batch_size) {
             let Err(error) = self.write(records).await else {
-                self.tries = 0;
+                self.failed_attempts = 0;
                 continue;
             };
+
             let error = match &mut self.database {
                 _ if error.is_retriable() => error,
-                // A restarted task would create the table too, but could not tell that it had existed.
+                // If a table was dropped, the write is retried here, so that the task warns of the lost rows. A
+                // restarted task would create the table too, but could not tell that it had existed.
                 Some(database) if self.structure.creates_tables() => {
                     if !self.structure.has_lost_table(&mut **database).await {
                         return Err(error);
@@ -238,11 +244,13 @@ impl SinkTask for JdbcSinkTask {
                 }
                 _ => return Err(error),
             };
+
+            // The retry starts from a new connection and fresh table definitions.
             self.database = None;
             self.structure.forget();
-            self.tries += 1;
-            if self.tries > self.retries {
-                return Err(Error::fatal(format!("{error}. {} attempts have failed", self.tries)));
+            self.failed_attempts += 1;
+            if self.failed_attempts > self.retries {
+                return Err(Error::fatal(format!("{error}. {} attempts have failed", self.failed_attempts)));
             }
             self.context.timeout(self.backoff);
             return Err(error);
@@ -255,22 +263,25 @@ impl SinkTask for JdbcSinkTask {
     }
 }
 
+/// Returns the open connection, and connects first if there is none.
 async fn connected<'a>(
     database: &'a mut Option<Box<dyn Database>>,
-    connecting: Option<&Connecting>,
+    connection_settings: Option<&ConnectionSettings>,
 ) -> Result<&'a mut Box<dyn Database>> {
     match database {
         Some(database) => Ok(database),
         none => {
-            let connecting = connecting.ok_or_else(|| Error::fatal("the task was not started"))?;
-            Ok(none.insert(connecting.once().await?))
+            let connection_settings =
+                connection_settings.ok_or_else(|| Error::fatal("the task was not started"))?;
+            Ok(none.insert(connection_settings.connect_once().await?))
         }
     }
 }
 
 impl JdbcSinkTask {
+    /// Writes records in one transaction.
     async fn attempt(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let database = connected(&mut self.database, self.connecting.as_ref()).await?;
+        let database = connected(&mut self.database, self.connection_settings.as_ref()).await?;
         let mut batches = Batches::default();
         for record in records {
             batches.add(record, &self.columns, &mut self.structure, &mut **database).await?;

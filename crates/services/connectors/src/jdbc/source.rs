@@ -18,10 +18,10 @@ use connect::{
 use tokio::time::Instant;
 
 use super::database::{Database, TableId};
-use super::dialect::Writing;
-use super::{Connecting, types};
-use querier::{Querier, What};
-use tables::Wanted;
+use super::dialect::SqlFormatter;
+use super::{ConnectionSettings, types};
+use querier::{Querier, QuerySource};
+use tables::TableFilter;
 
 const MODE: &str = "Mode";
 const CONNECTOR: &str = "Connector";
@@ -196,39 +196,41 @@ impl Connector for JdbcSource {
     async fn validate(&self, validation: &mut Validation) {
         let given = |name: &str| validation.value(name).filter(|value| !value.trim().is_empty());
         let (mode, query) = (given("mode").unwrap_or_default(), given("query"));
-        let mut wrong = Vec::new();
+
+        let mut errors = Vec::new();
         if mode.is_empty() {
-            wrong.push((
+            errors.push((
                 "mode",
                 "Query mode must be specified: bulk, incrementing, timestamp or timestamp+incrementing",
             ));
         }
         if mode.contains("timestamp") && given("timestamp.column.name").is_none() {
-            wrong.push(("timestamp.column.name", "This mode needs a timestamp column"));
+            errors.push(("timestamp.column.name", "This mode needs a timestamp column"));
         }
         if mode.contains("incrementing") && query.is_some() && given("incrementing.column.name").is_none() {
-            wrong.push(("incrementing.column.name", "With a query, this mode needs an incrementing column"));
+            errors.push(("incrementing.column.name", "With a query, this mode needs an incrementing column"));
         }
         if query.is_some()
             && ["table.whitelist", "table.blacklist", "table.include.list", "table.exclude.list"]
                 .iter()
                 .any(|name| given(name).is_some())
         {
-            wrong.push(("query", "A query and a list of tables cannot both be set"));
+            errors.push(("query", "A query and a list of tables cannot both be set"));
         }
         if query.is_some() && given("topic.prefix").is_none() {
-            wrong.push(("topic.prefix", "With a query, topic.prefix is required as the name of the topic"));
+            errors.push(("topic.prefix", "With a query, topic.prefix is required as the name of the topic"));
         }
         if querier::limit_loses_rows(&mode, &given("query.suffix").unwrap_or_default()) {
-            wrong.push(("query.suffix", querier::LIMIT_LOSES_ROWS));
+            errors.push(("query.suffix", querier::LIMIT_LOSES_ROWS));
         }
         if given("table.whitelist").is_some() && given("table.blacklist").is_some() {
-            wrong.push((
+            errors.push((
                 "table.blacklist",
                 "An include list and an exclude list of tables cannot both be set",
             ));
         }
-        for (name, error) in wrong {
+
+        for (name, error) in errors {
             validation.error(name, error);
         }
     }
@@ -242,11 +244,12 @@ impl Connector for JdbcSource {
         if !config.string("query").is_empty() {
             return Ok(vec![config.originals().clone()]);
         }
-        let wanted = Wanted::of(config)?;
-        let connecting = Connecting::of(config)?;
-        let mut database = connecting.patiently().await?;
-        let tables = wanted.among(database.tables().await?)?;
-        if let Some(message) = wanted.complaint(&tables) {
+
+        let wanted = TableFilter::of(config)?;
+        let connection_settings = ConnectionSettings::of(config)?;
+        let mut database = connection_settings.connect_with_retries().await?;
+        let tables = wanted.select_tables(database.tables().await?)?;
+        if let Some(message) = wanted.missing_tables_message(&tables) {
             if tables.is_empty() {
                 return Err(Error::fatal(message));
             }
@@ -254,8 +257,9 @@ impl Connector for JdbcSource {
         } else if tables.is_empty() {
             tracing::warn!("no table matches the filters; the connector is idle until one does");
         }
-        let tasks = tables::shared(&tables, tasks_max);
-        self.watch(connecting, database, wanted, tables, config.millis("table.poll.interval.ms"));
+
+        let tasks = tables::assign_to_tasks(&tables, tasks_max);
+        self.watch(connection_settings, database, wanted, tables, config.millis("table.poll.interval.ms"));
         let task = |tables: Vec<TableId>| {
             let mut properties = config.originals().clone();
             properties.insert("tables".to_owned(), tables::write(&tables));
@@ -298,9 +302,9 @@ impl JdbcSource {
     /// Requests a task reconfiguration when tables are added or removed.
     fn watch(
         &mut self,
-        connecting: Connecting,
+        connection_settings: ConnectionSettings,
         database: Box<dyn Database>,
-        wanted: Wanted,
+        wanted: TableFilter,
         known: Vec<TableId>,
         interval: Duration,
     ) {
@@ -311,7 +315,7 @@ impl JdbcSource {
                 tokio::time::sleep(interval).await;
                 let mut open = match database.take() {
                     Some(open) => open,
-                    None => match connecting.once().await {
+                    None => match connection_settings.connect_once().await {
                         Ok(open) => open,
                         Err(error) => {
                             tracing::warn!(%error, "cannot refresh the list of tables");
@@ -319,7 +323,7 @@ impl JdbcSource {
                         }
                     },
                 };
-                match open.tables().await.and_then(|tables| wanted.among(tables)) {
+                match open.tables().await.and_then(|tables| wanted.select_tables(tables)) {
                     Ok(tables) if tables == known => database = Some(open),
                     Ok(_) => return context.request_task_reconfiguration(),
                     Err(error) => tracing::warn!(%error, "cannot refresh the list of tables"),
@@ -334,7 +338,7 @@ impl JdbcSource {
 
 #[derive(Default)]
 struct JdbcSourceTask {
-    connecting: Option<Connecting>,
+    connection_settings: Option<ConnectionSettings>,
     database: Option<Box<dyn Database>>,
     queriers: Vec<Querier>,
     interval: Duration,
@@ -347,27 +351,37 @@ const WAIT: Duration = Duration::from_secs(1);
 #[async_trait]
 impl SourceTask for JdbcSourceTask {
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
-        let connecting = Connecting::of(config)?;
-        let mut database = connecting.patiently().await?;
-        let writing =
-            Writing { dialect: database.dialect(), quoted: super::quoted(config), zone: connecting.zone };
-        let what = match config.string("query") {
-            "" => tables::read(config.string("tables"))?.into_iter().map(What::Table).collect(),
-            query => vec![What::Query(query.to_owned())],
+        let connection_settings = ConnectionSettings::of(config)?;
+        let mut database = connection_settings.connect_with_retries().await?;
+        let formatter = SqlFormatter {
+            dialect: database.dialect(),
+            quoted: super::quoted(config),
+            zone: connection_settings.zone,
         };
+        let sources = match config.string("query") {
+            "" => tables::read(config.string("tables"))?.into_iter().map(QuerySource::Table).collect(),
+            query => vec![QuerySource::Query(query.to_owned())],
+        };
+
         config.warnings().set_input_problem(InputProblem::Unreadable, None);
-        // The tasks start again when a table comes or goes.
+        // The check for missing tables runs only here, because the tasks start again when a table is created or
+        // dropped.
         if !config.list("table.whitelist").is_empty() {
-            let wanted = Wanted::of(config)?;
-            let existing = wanted.among(database.tables().await?)?;
-            config.warnings().set_input_problem(InputProblem::Missing, wanted.complaint(&existing));
+            let wanted = TableFilter::of(config)?;
+            let existing = wanted.select_tables(database.tables().await?)?;
+            config
+                .warnings()
+                .set_input_problem(InputProblem::Missing, wanted.missing_tables_message(&existing));
         }
+
         self.queriers.clear();
-        for what in what {
-            self.queriers.push(Querier::new(what, config, writing, &context, &mut *database).await?);
+        for source in sources {
+            self.queriers.push(Querier::new(source, config, formatter, &context, &mut *database).await?);
         }
         self.interval = config.millis("poll.interval.ms");
-        (self.connecting, self.database, self.context) = (Some(connecting), Some(database), context);
+        self.connection_settings = Some(connection_settings);
+        self.database = Some(database);
+        self.context = context;
         Ok(())
     }
 
@@ -383,14 +397,18 @@ impl SourceTask for JdbcSourceTask {
             tokio::time::sleep_until(querier.due.min(now + WAIT)).await;
             return Ok(Vec::new());
         }
+
         let database = match &mut self.database {
             Some(database) => database,
             none => {
-                let connecting =
-                    self.connecting.as_ref().ok_or_else(|| Error::fatal("the task was not started"))?;
-                none.insert(connecting.once().await?)
+                let connection_settings = self
+                    .connection_settings
+                    .as_ref()
+                    .ok_or_else(|| Error::fatal("the task was not started"))?;
+                none.insert(connection_settings.connect_once().await?)
             }
         };
+
         match querier.next(&mut **database).await {
             Ok(Some(records)) => {
                 self.context.progress(querier.progress());

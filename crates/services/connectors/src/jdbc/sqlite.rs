@@ -13,10 +13,10 @@ use rusqlite::types::{Value as Sql, ValueRef};
 use rusqlite::{Connection, ErrorCode, params_from_iter};
 
 use super::database::{
-    Changes, Database, InsertMode, Query, Row, RowSender, Rows, TableColumn, TableId, places,
+    Changes, Database, InsertMode, Query, Row, RowSender, Rows, TableColumn, TableId, column_indexes,
 };
-use super::dialect::{Dialect, SQLITE_MICROS, Writing};
-use super::types::{ColumnType, Reading, moment_value};
+use super::dialect::{Dialect, SQLITE_MICROS, SqlFormatter};
+use super::types::{ColumnType, ReadOptions, timestamp_value};
 use crate::common::jdbc_url::Address;
 use crate::common::sql_datetime::{self, Zone};
 
@@ -45,6 +45,7 @@ pub(crate) fn connect(address: &Address, zone: Zone) -> Result<Sqlite> {
         }
         path => path_policy::check(path)?,
     }
+
     let connection = Connection::open(&address.database).map_err(|error| failed(&what, &error))?;
     if is_restricted {
         // A query could name another file in ATTACH or VACUUM INTO.
@@ -54,9 +55,10 @@ pub(crate) fn connect(address: &Address, zone: Zone) -> Result<Sqlite> {
     for (name, value) in address.parameters.iter().filter(|(name, _)| PRAGMAS.contains(&name.as_str())) {
         connection.pragma_update(None, name, value).map_err(|error| failed(&what, &error))?;
     }
+
     let micros = move |context: &mut Context<'_>| match context.get_raw(0) {
         ValueRef::Null => Ok(None),
-        cell => required_moment(cell, zone)
+        cell => required_timestamp(cell, zone)
             .map(Some)
             .map_err(|error| rusqlite::Error::UserFunctionError(error.into())),
     };
@@ -68,6 +70,7 @@ pub(crate) fn connect(address: &Address, zone: Zone) -> Result<Sqlite> {
             micros,
         )
         .map_err(|error| failed(&what, &error))?;
+
     Ok(Sqlite {
         path: connection.path().map(str::to_owned),
         connection: Arc::new(Mutex::new(connection)),
@@ -136,14 +139,14 @@ impl Database for Sqlite {
             .map_err(|error| failed(&format!("read the columns of {table}"), &error))
     }
 
-    /// A table has no id, but the file tells databases apart.
+    /// Returns the database's path, because a SQLite table has no id.
     async fn table_identity(&mut self, _table: &TableId) -> Result<Option<String>> {
         Ok(self.path.clone())
     }
 
     async fn now(&mut self) -> Result<i64> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        // Rows may still get the current millisecond.
+        // The time is rounded down to a millisecond, because rows may still be written with the current one.
         Ok(i64::try_from(now.as_millis() * 1000).unwrap_or(i64::MAX))
     }
 
@@ -163,12 +166,13 @@ impl Database for Sqlite {
     async fn write(&mut self, changes: &[Changes], task: &SinkTaskContext) -> Result<()> {
         let failed = |error: rusqlite::Error| failed("write rows", &error);
         changes.iter().try_for_each(check_digits)?;
-        let writing = Writing { dialect: Dialect::Sqlite, quoted: true, zone: self.zone };
+        let formatter = SqlFormatter { dialect: Dialect::Sqlite, quoted: true, zone: self.zone };
         let mut connection = self.connection.lock();
         // A transaction that is dropped before its commit is rolled back.
         let transaction = connection.transaction().map_err(failed)?;
         for change in changes {
-            write_one(&transaction, change, &writing).map_err(|error| failed(error).within(&change.table))?;
+            write_table(&transaction, change, &formatter)
+                .map_err(|error| failed(error).within(&change.table))?;
         }
         task.check_lease()?;
         transaction.commit().map_err(failed)
@@ -181,12 +185,12 @@ fn columns(connection: &Connection, table: &str) -> rusqlite::Result<Vec<TableCo
     let rows = statement.query_map([table], |row| {
         let (kind, key): (String, i64) = (row.get(1)?, row.get(3)?);
         // An INTEGER primary key is the rowid, which increments without AUTOINCREMENT.
-        let automatic = key == 1 && kind.eq_ignore_ascii_case("INTEGER");
+        let is_auto_increment = key == 1 && kind.eq_ignore_ascii_case("INTEGER");
         Ok(TableColumn {
             name: row.get(0)?,
-            nullable: !row.get(2)? && !automatic,
+            nullable: !row.get(2)? && !is_auto_increment,
             key: key > 0,
-            automatic,
+            is_auto_increment,
             kind,
         })
     })?;
@@ -203,16 +207,19 @@ fn read(connection: &Connection, query: &Query, mut sender: RowSender, describe:
         Ok(statement) => statement,
         Err(error) => return drop(describe.send(Err(error))),
     };
+
     // NOT NULL is known only for a table, not for a custom query.
     let table =
         query.name.as_deref().map(|table| columns(connection, table).unwrap_or_default()).unwrap_or_default();
     let required = |name: &str| table.iter().any(|column| column.name == name && !column.nullable);
     let names: Vec<String> = statement.columns().map(|column| column.name().to_owned()).collect();
     let kinds: Vec<_> = statement.columns().map(|column| column_type(column.decl_type())).collect();
-    let moments = match places(&query.moments, &names.iter().map(String::as_str).collect::<Vec<_>>()) {
-        Ok(moments) => moments,
-        Err(error) => return drop(describe.send(Err(error))),
-    };
+    let timestamp_columns =
+        match column_indexes(&query.timestamp_columns, &names.iter().map(String::as_str).collect::<Vec<_>>())
+        {
+            Ok(timestamp_columns) => timestamp_columns,
+            Err(error) => return drop(describe.send(Err(error))),
+        };
     let fields = names.iter().zip(&kinds).map(|(name, kind)| {
         let schema = kind.schema(&query.reading);
         (name.as_str(), if required(name) { schema } else { schema.optional() })
@@ -222,6 +229,7 @@ fn read(connection: &Connection, query: &Query, mut sender: RowSender, describe:
     if describe.send(Ok(schema.into())).is_err() {
         return;
     }
+
     let mut run = || -> Result<bool> {
         let mut rows = statement.query([]).map_err(|error| failed(&what, &error))?;
         while let Some(row) = rows.next().map_err(|error| failed(&what, &error))? {
@@ -231,8 +239,10 @@ fn read(connection: &Connection, query: &Query, mut sender: RowSender, describe:
                     .map_err(|error| error.within(format!("column {}", names[index])))
             };
             let values = kinds.iter().enumerate().map(value);
-            let moment = moments.iter().find_map(|index| read_moment(cell(*index), query.reading.zone));
-            if let Some(full) = sender.add(Row::new(values, moment))
+            let timestamp = timestamp_columns
+                .iter()
+                .find_map(|index| read_timestamp_cell(cell(*index), query.reading.zone));
+            if let Some(full) = sender.add(Row::new(values, timestamp))
                 && !sender.send_blocking(full)
             {
                 return Ok(false);
@@ -247,7 +257,7 @@ fn read(connection: &Connection, query: &Query, mut sender: RowSender, describe:
     }
 }
 
-fn read_moment(cell: ValueRef<'_>, zone: Zone) -> Option<i64> {
+fn read_timestamp_cell(cell: ValueRef<'_>, zone: Zone) -> Option<i64> {
     match cell {
         ValueRef::Integer(ms) => Some(ms.saturating_mul(1000)),
         ValueRef::Real(ms) => Some((ms * 1000.0) as i64),
@@ -256,14 +266,14 @@ fn read_moment(cell: ValueRef<'_>, zone: Zone) -> Option<i64> {
     }
 }
 
-fn required_moment(cell: ValueRef<'_>, zone: Zone) -> Result<i64> {
-    read_moment(cell, zone).ok_or_else(|| Error::data(format!("{} is not a timestamp", shown(cell))))
+fn required_timestamp(cell: ValueRef<'_>, zone: Zone) -> Result<i64> {
+    read_timestamp_cell(cell, zone).ok_or_else(|| Error::data(format!("{} is not a timestamp", shown(cell))))
 }
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
 /// Converts a value to its column's declared type, whatever its storage class.
-fn read_cell(cell: ValueRef<'_>, kind: &ColumnType, reading: &Reading) -> Result<Value> {
+fn read_cell(cell: ValueRef<'_>, kind: &ColumnType, reading: &ReadOptions) -> Result<Value> {
     Ok(match (kind, cell) {
         (_, ValueRef::Null) => Value::Null,
         (ColumnType::Int64, ValueRef::Integer(value)) => Value::Int64(value),
@@ -272,7 +282,7 @@ fn read_cell(cell: ValueRef<'_>, kind: &ColumnType, reading: &Reading) -> Result
         (ColumnType::Float64, ValueRef::Real(value)) => Value::Float64(value),
         (ColumnType::Bytes, ValueRef::Text(bytes) | ValueRef::Blob(bytes)) => Value::from(bytes.to_vec()),
         (ColumnType::Timestamp, cell @ (ValueRef::Integer(_) | ValueRef::Real(_) | ValueRef::Text(_))) => {
-            moment_value(required_moment(cell, reading.zone)?, reading.granularity)
+            timestamp_value(required_timestamp(cell, reading.zone)?, reading.granularity)
         }
         (ColumnType::Date, ValueRef::Integer(ms)) => {
             Value::Date(i32::try_from(ms.div_euclid(DAY_MS)).unwrap_or(i32::MAX))
@@ -318,33 +328,34 @@ fn number_of(number: &connect::data::Decimal) -> Option<i64> {
     i64::try_from(number.rescaled(0)?.unscaled).ok()
 }
 
-fn write_one(connection: &Connection, changes: &Changes, writing: &Writing) -> rusqlite::Result<()> {
+fn write_table(connection: &Connection, changes: &Changes, formatter: &SqlFormatter) -> rusqlite::Result<()> {
     if !changes.deletes.is_empty() {
         let mut statement = connection.prepare(&changes.delete_row())?;
         for row in &changes.deletes {
-            statement.execute(params_from_iter(row.iter().map(|value| parameter(value, writing))))?;
+            statement.execute(params_from_iter(row.iter().map(|value| parameter(value, formatter))))?;
         }
     }
+
     if changes.rows.is_empty() {
         return Ok(());
     }
     let update = changes.mode == InsertMode::Update;
-    let places = vec!["?"; changes.columns.len()].join(",");
+    let placeholders = vec!["?"; changes.columns.len()].join(",");
     let sql = if update {
         changes.update_row()
     } else {
-        changes.insert(Dialect::Sqlite, &format!("VALUES ({places})"))
+        changes.insert(Dialect::Sqlite, &format!("VALUES ({placeholders})"))
     };
     let mut statement = connection.prepare(&sql)?;
     for row in &changes.rows {
         let (keys, values) = row.split_at(if update { changes.keys } else { 0 });
         let row = values.iter().chain(keys);
-        statement.execute(params_from_iter(row.map(|value| parameter(value, writing))))?;
+        statement.execute(params_from_iter(row.map(|value| parameter(value, formatter))))?;
     }
     Ok(())
 }
 
-fn parameter(value: &Value, writing: &Writing) -> Sql {
+fn parameter(value: &Value, formatter: &SqlFormatter) -> Sql {
     match value {
         Value::Null => Sql::Null,
         Value::Int8(value) => Sql::Integer((*value).into()),
@@ -352,7 +363,7 @@ fn parameter(value: &Value, writing: &Writing) -> Sql {
         Value::Int32(value) => Sql::Integer((*value).into()),
         Value::Int64(value) => Sql::Integer(*value),
         Value::Boolean(value) => Sql::Integer((*value).into()),
-        // As a number, SQLite would store NULL.
+        // NaN is written as text, because SQLite would store the number as NULL.
         Value::Float32(value) if value.is_nan() => Sql::Text("NaN".to_owned()),
         Value::Float64(value) if value.is_nan() => Sql::Text("NaN".to_owned()),
         Value::Float32(value) => Sql::Real((*value).into()),
@@ -365,6 +376,6 @@ fn parameter(value: &Value, writing: &Writing) -> Sql {
         Value::Decimal(number) if number_of(number).is_some() => {
             Sql::Integer(number_of(number).unwrap_or_default())
         }
-        other => Sql::Text(writing.text(other)),
+        other => Sql::Text(formatter.text(other)),
     }
 }

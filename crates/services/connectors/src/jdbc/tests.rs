@@ -18,7 +18,7 @@ use connect::{
 };
 use testkit::servers::{self, PASSWORD};
 
-use super::Connecting;
+use super::ConnectionSettings;
 use super::database::{Database, Query};
 
 /// A database of its own for one test.
@@ -83,7 +83,7 @@ impl Place {
 
     async fn open(&self) -> Box<dyn Database> {
         let config = Config::parse(&[super::SINK.keys], &self.settings(&[])).unwrap();
-        Connecting::of(&config).unwrap().patiently().await.unwrap()
+        ConnectionSettings::of(&config).unwrap().connect_with_retries().await.unwrap()
     }
 
     /// Runs statements in order.

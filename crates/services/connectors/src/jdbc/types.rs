@@ -24,7 +24,7 @@ pub(crate) enum ColumnType {
     Bytes,
     /// Bytes that are written `\x00ff`.
     HexBytes,
-    /// With precision and scale, if the column is constrained.
+    /// A decimal with its precision and scale, if the column is constrained.
     Decimal(Option<(u32, i32)>),
     Date,
     Time,
@@ -56,7 +56,7 @@ pub(crate) enum Granularity {
 
 /// How columns are read.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Reading {
+pub(crate) struct ReadOptions {
     pub(crate) numeric: NumericMapping,
     pub(crate) granularity: Granularity,
     pub(crate) zone: Zone,
@@ -74,7 +74,7 @@ pub(crate) const GRANULARITIES: &[&str] = &[
     "nanos_iso_datetime_string",
 ];
 
-impl Reading {
+impl ReadOptions {
     /// Reads the options from a validated source configuration.
     pub(crate) fn of(config: &Config) -> Result<Self> {
         let numeric = match config.string("numeric.mapping").to_ascii_lowercase().as_str() {
@@ -117,7 +117,7 @@ fn mapped(mapping: NumericMapping, limits: Option<(u32, i32)>) -> Option<ColumnT
 
 impl ColumnType {
     /// Returns the schema of a non-null value.
-    pub(crate) fn schema(&self, reading: &Reading) -> Schema {
+    pub(crate) fn schema(&self, reading: &ReadOptions) -> Schema {
         match self {
             Self::Int8 => Schema::int8(),
             Self::Int16 => Schema::int16(),
@@ -144,7 +144,7 @@ impl ColumnType {
     }
 
     /// Parses a value from the database's text format.
-    pub(crate) fn read(&self, bytes: &[u8], reading: &Reading) -> Result<Value> {
+    pub(crate) fn read(&self, bytes: &[u8], reading: &ReadOptions) -> Result<Value> {
         if *self == Self::Bytes {
             return Ok(Value::Bytes(bytes.to_vec().into()));
         }
@@ -156,7 +156,7 @@ impl ColumnType {
         })
     }
 
-    fn read_text(&self, text: &str, reading: &Reading) -> Option<Value> {
+    fn read_text(&self, text: &str, reading: &ReadOptions) -> Option<Value> {
         Some(match self {
             Self::Int8 => Value::Int8(text.parse().ok()?),
             Self::Int16 => Value::Int16(text.parse().ok()?),
@@ -189,7 +189,7 @@ impl ColumnType {
             }
             Self::Time => Value::Time(i32::try_from(sql_datetime::read_time(text)? / 1000).ok()?),
             Self::Timestamp => {
-                moment_value(sql_datetime::read_timestamp(text, reading.zone)?, reading.granularity)
+                timestamp_value(sql_datetime::read_timestamp(text, reading.zone)?, reading.granularity)
             }
             Self::Array(of) => {
                 let read = |element: Option<String>| match element {
@@ -203,7 +203,7 @@ impl ColumnType {
 }
 
 /// Converts a timestamp according to `timestamp.granularity`.
-pub(crate) fn moment_value(micros: i64, granularity: Granularity) -> Value {
+pub(crate) fn timestamp_value(micros: i64, granularity: Granularity) -> Value {
     match granularity {
         Granularity::Logical => Value::Timestamp(sql_datetime::to_ms(micros)),
         Granularity::Count(unit, as_text) => {
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn each_type_reads_what_databases_write() {
-        let logical = Reading::default();
+        let logical = ReadOptions::default();
         let check = |kind: ColumnType, text: &str, expect: &str| {
             let value =
                 kind.read(text.as_bytes(), &logical).unwrap_or_else(|error| panic!("{text}: {error}"));
@@ -238,7 +238,7 @@ mod tests {
         check(ColumnType::Array(ints()), "{1,NULL,-3}", "[1, null, -3]");
         check(ColumnType::Array(ints()), "{}", "[]");
         check(ColumnType::Array(ints()), "[0:1]={7,8}", "[7, 8]");
-        ColumnType::Array(ints()).read(b"{{1,2},{3,4}}", &Reading::default()).unwrap_err();
+        ColumnType::Array(ints()).read(b"{{1,2},{3,4}}", &ReadOptions::default()).unwrap_err();
         check(
             ColumnType::Array(Box::new(ColumnType::Text)),
             r#"{a,"b \"c\", {d}","NULL",""}"#,
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn numbers_and_moments_are_mapped_as_configured() {
         let check = |numeric, granularity, kind: ColumnType, text: &str, expect: Value| {
-            let reading = Reading { numeric, granularity, ..Reading::default() };
+            let reading = ReadOptions { numeric, granularity, ..ReadOptions::default() };
             let value = kind.read(text.as_bytes(), &reading).unwrap();
             value.check(&kind.schema(&reading)).unwrap();
             assert_eq!(value, expect);
@@ -276,7 +276,7 @@ mod tests {
         check(NumericMapping::BestFit, logical, decimal(9, 1), "7", Value::Float64(7.0));
         check(NumericMapping::BestFit, logical, decimal(19, 0), "7", Value::Decimal(Decimal::new(7, 0)));
         check(NumericMapping::BestFitEagerDouble, logical, decimal(30, 1), "7", Value::Float64(7.0));
-        let moment = |granularity, expect| {
+        let timestamp = |granularity, expect| {
             check(
                 NumericMapping::None,
                 granularity,
@@ -285,9 +285,9 @@ mod tests {
                 expect,
             );
         };
-        moment(logical, Value::Timestamp(1000));
-        moment(Granularity::Count(1000, false), Value::Int64(1_000_002));
-        moment(Granularity::Count(1, true), Value::from("1000002000"));
-        moment(Granularity::Iso, Value::from("1970-01-01T00:00:01.000002"));
+        timestamp(logical, Value::Timestamp(1000));
+        timestamp(Granularity::Count(1000, false), Value::Int64(1_000_002));
+        timestamp(Granularity::Count(1, true), Value::from("1000002000"));
+        timestamp(Granularity::Iso, Value::from("1970-01-01T00:00:01.000002"));
     }
 }

@@ -30,7 +30,8 @@ const MYSQL: &[&str] = &[
     "verifyservercertificate",
 ];
 
-/// Parameters that protect data or decide where it goes, each with the values that ask for what happens anyway.
+/// Unsupported parameters that protect data or decide where it goes. Each is refused, unless it has one of the listed
+/// values, which ask for what happens anyway.
 const GUARDS: &[(&str, &[&str])] = &[
     ("socketfactory", &[]),
     ("socksproxyhost", &[]),
@@ -42,7 +43,7 @@ const GUARDS: &[(&str, &[&str])] = &[
     ("key", &[]),
 ];
 
-/// Returns the parameters without effect.
+/// Fails for a parameter that must not be ignored, and returns the other parameters that have no effect.
 pub(super) fn check(address: &Address) -> Result<Vec<&str>> {
     let is_applied = |name: &str| match &*address.kind {
         "postgresql" => POSTGRES.contains(&name),
@@ -67,13 +68,14 @@ pub(super) fn check(address: &Address) -> Result<Vec<&str>> {
 pub(super) fn session_statements(address: &Address) -> Vec<String> {
     let parameter = |name: &str| address.parameters.get(name).filter(|value| !value.trim().is_empty());
     let mut quote = None;
-    // A semicolon separates variables too.
+    // Outside quotes, a semicolon separates variables too, but SET needs commas.
     let separated = |letter: char| {
         if matches!(letter, '\'' | '"') && quote.take_if(|open| *open == letter).is_none() {
             quote.get_or_insert(letter);
         }
         if letter == ';' && quote.is_none() { ',' } else { letter }
     };
+
     let variables = parameter("sessionvariables")
         .map(|list| format!("SET {}", list.trim_end_matches(';').chars().map(separated).collect::<String>()));
     let statements: Vec<_> = variables.into_iter().chain(parameter("initsql").cloned()).collect();

@@ -1,8 +1,8 @@
 //! TLS by the URL parameters of MySQL's and MariaDB's drivers.
 //!
-//! `mysql_async` takes no rustls configuration, reads no Java key stores, and in 0.37 cannot verify a CA without also checking the
-//! host name, which MySQL's generated certificates lack. So where certificates matter, it connects to a private Unix socket, and a relay
-//! adds TLS.
+//! `mysql_async` takes no rustls configuration, reads no Java key stores, and in 0.37 cannot verify a CA without also
+//! checking the host name, which MySQL's generated certificates lack. So where certificates matter, the driver
+//! connects to a private Unix socket, and a relay adds TLS.
 
 use std::io;
 use std::sync::Arc;
@@ -29,8 +29,9 @@ pub(crate) fn is_store_parameter(name: &str) -> bool {
     STORES.iter().any(|(_, names)| names.contains(&name))
 }
 
+/// The bytes of a packet's header: three for the length, and one for the sequence number.
 const HEADER: usize = 4;
-/// The request for TLS is the start of the handshake response, with the capability CLIENT_SSL.
+/// The length of the request for TLS, which is the start of the handshake response with the capability CLIENT_SSL.
 const TLS_REQUEST: usize = 32;
 const CLIENT_SSL: u16 = 0x800;
 
@@ -55,6 +56,7 @@ impl Encryption {
             Some((kafka.to_owned(), path.unwrap_or(value).to_owned()))
         };
         let mut stores: Properties = STORES.into_iter().filter_map(given).collect();
+
         let mode = parameter("sslmode").unwrap_or(
             match (parameter("usessl"), parameter("verifyservercertificate")) {
                 (Some("false"), _) => "disabled",
@@ -66,6 +68,7 @@ impl Encryption {
                 _ => "preferred",
             },
         );
+
         let tls = match &*mode.to_ascii_lowercase().replace('-', "_") {
             "disabled" | "disable" => return Ok(Self::Disabled),
             "preferred" | "required" | "trust" if stores.contains_key("ssl.keystore.location") => {
@@ -115,6 +118,7 @@ impl Encryption {
                     .tempdir()?;
                 let path = directory.path().join("mysql");
                 let listener = UnixListener::bind(&path)?;
+
                 let relay = async { Ok(log_in(listener.accept().await?.0, host, port, tls).await?) };
                 // The relay comes first, so that its error is reported, and not the closed socket that follows from it.
                 let ((), conn) = tokio::try_join!(biased; relay, Conn::new(options.socket(path.to_str())))?;
@@ -132,7 +136,8 @@ async fn read_packet(socket: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8
     Ok(packet)
 }
 
-/// Adds `shift` to the sequence number, because the server has counted the request for TLS and the driver has not.
+/// Sends a packet with `shift` added to its sequence number, because the server has counted the request for TLS and
+/// the driver has not.
 async fn forward(socket: &mut (impl AsyncWrite + Unpin), mut packet: Vec<u8>, shift: i8) -> io::Result<()> {
     packet[HEADER - 1] = packet[HEADER - 1].wrapping_add_signed(shift);
     socket.write_all(&packet).await?;
@@ -146,6 +151,8 @@ async fn log_in(mut driver: UnixStream, host: &str, port: u16, tls: Arc<ClientCo
     forward(&mut driver, read_packet(&mut server).await?, 0).await?;
     // If the greeting is an error, the driver reports it.
     let Ok(mut response) = read_packet(&mut driver).await else { return Ok(()) };
+
+    // The relay asks for TLS in the driver's name, and then sends the driver's whole response encrypted.
     let start = response.get_mut(HEADER..HEADER + TLS_REQUEST).ok_or(io::ErrorKind::InvalidData)?;
     start[1] |= CLIENT_SSL.to_le_bytes()[1];
     server.write_all(&[&[TLS_REQUEST as u8, 0, 0, 1], &*start].concat()).await?;
@@ -154,10 +161,12 @@ async fn log_in(mut driver: UnixStream, host: &str, port: u16, tls: Arc<ClientCo
     let mut server =
         server.map_err(|error| io::Error::other(format!("the TLS handshake failed: {error}")))?;
     forward(&mut server, response, 1).await?;
+
     loop {
         let packet = read_packet(&mut server).await?;
         // OK and ERR end the login. `caching_sha2_password` announces a cached password with 1, 3, which has no reply.
-        let (is_last, has_reply) = (matches!(packet.get(HEADER), Some(0 | 0xff)), packet[HEADER..] != [1, 3]);
+        let is_last = matches!(packet.get(HEADER), Some(0 | 0xff));
+        let has_reply = packet[HEADER..] != [1, 3];
         forward(&mut driver, packet, -1).await?;
         if is_last {
             tokio::spawn(async move { tokio::io::copy_bidirectional(&mut driver, &mut server).await });

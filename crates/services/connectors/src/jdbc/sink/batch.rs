@@ -12,49 +12,51 @@ use connect::{Result, SinkRecord, Value, Warnings};
 
 use super::auto_create_evolve::Structure;
 use super::changed_columns::{Capacity, is_fractional_kind};
-use super::debezium_types::Meaning;
-use super::fields_and_primary_key::{Column, Columns, Form};
+use super::debezium_types::SemanticType;
+use super::fields_and_primary_key::{Column, Columns, RowLayout};
 use super::rounding_check::Digits;
 use crate::common::cdc::types::is_placeholder;
 use crate::jdbc::database::{Changes, Database, InsertMode, Target};
-use crate::jdbc::dialect::{Dialect, Writing};
+use crate::jdbc::dialect::{Dialect, SqlFormatter};
 
 #[derive(Default)]
 pub(super) struct Batches {
     statements: Vec<Changes>,
     mapping: Option<Mapping>,
-    /// What the rows of the last statement share, while it can take more.
+    /// What the rows of the last statement have in common, or `None` if that statement can take no more rows.
     shape: Option<Shape>,
-    /// The keys in the last statement, which may change each row once.
+    /// The keys in the last statement. One statement must not change a row twice.
     keys: HashSet<Vec<Value>>,
 }
 
-/// How records of one topic and form map to a table.
+/// How the records of one topic and one column layout map to a table.
 struct Mapping {
     topic: Arc<str>,
-    form: Form,
+    layout: RowLayout,
     table: String,
-    /// For each column of the form. `None`: the table lacks it and the value is null.
+    /// The table's column for each column of the layout, or `None` if the table lacks the column and the value is
+    /// null.
     targets: Vec<Option<(Target, Option<Digits>)>>,
-    /// For each column of the form, unless its values are left to the database.
+    /// What each column of the layout can hold, or `None` if the check of its values is left to the database.
     capacities: Vec<Option<Capacity>>,
-    writing: Writing,
+    formatter: SqlFormatter,
 }
 
 enum Mapped {
     Row(Vec<Value>, Shape),
-    /// This column needs another type for its value.
+    /// This column must get this SQL type before it can hold its value.
     TooNarrow(Target, String),
 }
 
 #[derive(PartialEq)]
 struct Shape {
     is_delete: bool,
-    /// Columns for which change capture sent its placeholder.
+    /// The indexes of the columns for which change capture sent its placeholder.
     unchanged: Vec<usize>,
 }
 
 impl Batches {
+    /// Adds a record to the last statement, or to a new one. May create or alter the record's table.
     pub(super) async fn add(
         &mut self,
         record: &SinkRecord,
@@ -65,22 +67,23 @@ impl Batches {
         let is_delete = record.record.value.value.is_null() && columns.deletes;
         let fits = |mapping: &Mapping| {
             mapping.topic == record.record.topic
-                && if is_delete { mapping.form.fits_key(record) } else { mapping.form.fits(record) }
+                && if is_delete { mapping.layout.fits_key(record) } else { mapping.layout.fits(record) }
         };
         if !self.mapping.as_ref().is_some_and(fits) {
             check_unwrapped(&record.record.value.value, &columns.warnings)?;
-            let (topic, form) = (record.record.topic.clone(), columns.form(record)?);
+            let (topic, layout) = (record.record.topic.clone(), columns.layout(record)?);
             // MySQL needs no key, because any unique index finds the row.
-            if form.keys == 0
+            if layout.keys == 0
                 && columns.mode != InsertMode::Insert
-                && structure.writing().dialect == Dialect::PostgreSql
+                && structure.formatter().dialect == Dialect::PostgreSql
             {
                 return Err(connect::Error::data(
                     "the key has no fields that could find a row; set pk.mode=record_value and pk.fields, or insert.mode=insert",
                 ));
             }
-            let (table, targets) = structure.prepare(&structure.table_of(&topic), &form, database).await?;
-            let follows_types = structure.follows_types_of(&form);
+
+            let (table, targets) = structure.prepare(&structure.table_of(&topic), &layout, database).await?;
+            let follows_types = structure.follows_types_of(&layout);
             let capacity =
                 |target: &Option<Target>| Capacity::of(&target.as_ref().filter(|_| follows_types)?.kind);
             let capacities = targets.iter().map(capacity).collect();
@@ -93,11 +96,11 @@ impl Batches {
                     })
                 })
                 .collect();
-            (self.mapping, self.shape) = (
-                Some(Mapping { topic, form, table, targets, capacities, writing: structure.writing() }),
-                None,
-            );
+            self.mapping =
+                Some(Mapping { topic, layout, table, targets, capacities, formatter: structure.formatter() });
+            self.shape = None;
         }
+
         let mapping = self.mapping.as_ref().expect("it was just set");
         let (row, shape) = match mapping.row(record, is_delete, columns)? {
             Mapped::Row(row, shape) => (row, shape),
@@ -107,7 +110,8 @@ impl Batches {
                 return Box::pin(self.add(record, columns, structure, database)).await;
             }
         };
-        let keys = mapping.form.keys;
+
+        let keys = mapping.layout.keys;
         if columns.mode == InsertMode::Update && !is_delete && row.len() == keys {
             return Ok(());
         }
@@ -116,6 +120,7 @@ impl Batches {
             self.shape = Some(shape);
             self.keys.clear();
         }
+
         if columns.mode != InsertMode::Insert {
             self.keys.insert(row[..keys].to_vec());
         }
@@ -148,26 +153,28 @@ fn check_unwrapped(value: &Value, warnings: &Warnings) -> Result<()> {
 impl Mapping {
     fn row(&self, record: &SinkRecord, is_delete: bool, settings: &Columns) -> Result<Mapped> {
         let values =
-            self.form.values(record, if is_delete { self.form.keys } else { self.form.columns.len() });
+            self.layout.values(record, if is_delete { self.layout.keys } else { self.layout.columns.len() });
         let (mut row, mut unchanged) = (Vec::with_capacity(values.len()), Vec::new());
-        // An application has rewritten a captured row.
+        // A schema header on a schemaless value shows that an application has rewritten a captured row.
         let has_lost_schema =
-            settings.follows_source && self.form.is_inferred() && record.has_schema_header();
+            settings.follows_source && self.layout.is_inferred() && record.has_schema_header();
+
         for (index, mut value) in values.into_iter().enumerate() {
             let Some((target, digits)) = &self.targets[index] else { continue };
-            // SQLite would take the null, and add another row for each update.
-            if index < self.form.keys
+            // A null key is refused here, because SQLite would accept it and add another row for each update.
+            if index < self.layout.keys
                 && value.is_null()
                 && !is_delete
                 && settings.mode != InsertMode::Insert
-                && self.form.has_view_key()
+                && self.layout.has_view_key()
             {
                 return Err(connect::Error::data(format!(
                     "the view has a row whose {} is null, which a primary key cannot be; group by coalesce(…) in the view, or skip such rows with errors.tolerance=all",
                     target.name
                 )));
             }
-            if index >= self.form.keys
+
+            if index >= self.layout.keys
                 && settings.mode != InsertMode::Insert
                 && is_placeholder(&value, &settings.placeholder)
             {
@@ -189,17 +196,18 @@ impl Mapping {
                 }
                 continue;
             }
-            // PostgreSQL would read the microseconds as seconds.
-            if has_lost_schema && Meaning::Duration.suits(&target.kind, *digits) {
-                Meaning::Duration.apply(&mut value, &self.writing);
+
+            // A duration that has lost its schema is a count of microseconds, which PostgreSQL would read as seconds.
+            if has_lost_schema && SemanticType::Duration.suits(&target.kind, *digits) {
+                SemanticType::Duration.apply(&mut value, &self.formatter);
             }
-            self.convert(&mut value, &self.form.columns[index], target, *digits, settings);
+            self.convert(&mut value, &self.layout.columns[index], target, *digits, settings);
             if let Some(kind) = self.wider_type(index, &value) {
                 return Ok(Mapped::TooNarrow(target.clone(), kind));
             }
             // SQLite stores a value as it is, whatever the column's type.
-            if let Some(digits) = digits.filter(|_| self.writing.dialect != Dialect::Sqlite) {
-                digits.check(&value, &self.table, target, index < self.form.keys, &settings.warnings)?;
+            if let Some(digits) = digits.filter(|_| self.formatter.dialect != Dialect::Sqlite) {
+                digits.check(&value, &self.table, target, index < self.layout.keys, &settings.warnings)?;
             }
             row.push(value);
         }
@@ -209,11 +217,11 @@ impl Mapping {
     /// Returns the type that a column needs, unless it holds the value. Without a schema, only a fraction after whole numbers counts.
     fn wider_type(&self, index: usize, value: &Value) -> Option<String> {
         let capacity = self.capacities[index]?;
-        let counts =
-            !self.form.is_inferred() || matches!(capacity, Capacity::Integer(_)) && is_fractional_kind(value);
-        let dialect = self.writing.dialect;
+        let counts = !self.layout.is_inferred()
+            || matches!(capacity, Capacity::Integer(_)) && is_fractional_kind(value);
+        let dialect = self.formatter.dialect;
         (counts && !capacity.holds(value, dialect))
-            .then(|| capacity.widened(value, self.form.columns[index].declared.as_deref(), dialect))
+            .then(|| capacity.widened(value, self.layout.columns[index].declared.as_deref(), dialect))
     }
 
     /// Gives a value the form that its column reads.
@@ -226,8 +234,9 @@ impl Mapping {
         settings: &Columns,
     ) {
         if settings.follows_source {
-            // SQLite has no such types. Text keeps microseconds, and its date functions read it.
-            if self.writing.dialect == Dialect::Sqlite && digits != Some(Digits::Integer) {
+            // SQLite has no types for dates and times. ISO 8601 text keeps microseconds, and SQLite's date functions
+            // read it.
+            if self.formatter.dialect == Dialect::Sqlite && digits != Some(Digits::Integer) {
                 if let Some(text) = connect::converter::iso_8601(column.declared.as_deref(), value) {
                     *value = text.into();
                 }
@@ -237,8 +246,10 @@ impl Mapping {
             }
             self.adapt_text(value, target, settings);
         }
-        if let Some(meaning) = column.meaning.filter(|meaning| meaning.suits(&target.kind, digits)) {
-            meaning.apply(value, &self.writing);
+        if let Some(semantic_type) =
+            column.semantic_type.filter(|semantic_type| semantic_type.suits(&target.kind, digits))
+        {
+            semantic_type.apply(value, &self.formatter);
         }
     }
 
@@ -249,12 +260,12 @@ impl Mapping {
             settings.warnings.warn(&format!("a value of {}.{}", self.table, target.name), message)
         };
         match target.kind.as_str() {
-            // Change capture sends these for values that it lacks.
+            // Change capture sends an empty string or the placeholder for a value that it lacks.
             "json" | "jsonb" | "uuid" if text.is_empty() || text == settings.placeholder => {
                 warn("the record lacks it, so it is null");
                 *value = Value::Null;
             }
-            "bytea" | "longblob" | "blob" | "BLOB" if self.form.is_inferred() => {
+            "bytea" | "longblob" | "blob" | "BLOB" if self.layout.is_inferred() => {
                 if let Ok(bytes) = STANDARD.decode(text) {
                     warn("it is text without a schema, and is decoded as Base64");
                     *value = bytes.into();
@@ -269,6 +280,6 @@ impl Mapping {
             Some(Target { unchanged: shape.unchanged.contains(&index), ..target.as_ref()?.0.clone() })
         });
         let columns = columns.filter(|column| !(column.unchanged && mode == InsertMode::Update)).collect();
-        Changes { table: self.table.clone(), mode, keys: self.form.keys, columns, ..Changes::default() }
+        Changes { table: self.table.clone(), mode, keys: self.layout.keys, columns, ..Changes::default() }
     }
 }

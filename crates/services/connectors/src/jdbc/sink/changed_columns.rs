@@ -1,4 +1,5 @@
-//! Finds the value of a captured row that its column cannot hold since the source's type has changed, and a type that holds both. Pure.
+//! Finds a value that its column cannot hold since the source's type has changed, and a wider type that holds both the
+//! old and the new values.
 //!
 //! The value decides, and not its schema, because a user may have chosen another type for a column on purpose.
 
@@ -15,9 +16,9 @@ const MYSQL_SCALE_MAX: i32 = 30;
 /// What a column's type restricts its values to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Capacity {
-    /// With its bits, unless it is unsigned.
+    /// An integer with its number of bits, or `None` if the integer is unsigned.
     Integer(Option<u32>),
-    /// With its precision and scale, if it has limits.
+    /// A decimal with its precision and scale, if it has limits.
     Decimal(Option<(i32, i32)>),
     Float(Digits),
     Boolean,
@@ -27,7 +28,8 @@ pub(super) enum Capacity {
     Uuid,
 }
 
-/// Returns `None` for what is no number, and for text such as `00501`, which a number would not give back.
+/// Reads a value as a number. Returns `None` for any other value, and for text such as `00501`, which a numeric column
+/// would not give back unchanged.
 fn number(value: &Value) -> Option<Decimal> {
     match value {
         Value::Decimal(number) => Some(number.clone()),
@@ -48,7 +50,7 @@ pub(super) fn is_fractional_kind(value: &Value) -> bool {
     matches!(value, Value::Float32(_) | Value::Float64(_) | Value::Decimal(_))
 }
 
-/// NaN and the infinities, which a decimal column of PostgreSQL takes too.
+/// Whether a value is NaN or infinite. A decimal column of PostgreSQL takes those too.
 fn is_special(value: &Value) -> bool {
     match value {
         Value::Float32(number) => !number.is_finite(),
@@ -64,7 +66,7 @@ fn fits_bits(number: i64, bits: Option<u32>) -> bool {
 }
 
 impl Capacity {
-    /// Returns `None` for text, and for types that only the database can check.
+    /// Parses a SQL type name. Returns `None` for text types, and for types that only the database can check.
     pub(super) fn of(kind: &str) -> Option<Self> {
         let kind = kind.to_ascii_lowercase();
         if kind.ends_with("[]") {
@@ -91,7 +93,7 @@ impl Capacity {
         })
     }
 
-    /// The value has been converted for the column.
+    /// Whether the column can hold a value exactly. The value must have been converted for the column already.
     pub(super) fn holds(self, value: &Value, dialect: Dialect) -> bool {
         match (self, value) {
             (_, Value::Null) => true,
@@ -140,7 +142,8 @@ impl Capacity {
         }
     }
 
-    /// Returns a type for the column's values and for those of this schema. `value` is one of them.
+    /// Returns a SQL type that holds both the column's values and those of `schema`. `value` is the new value that did
+    /// not fit.
     pub(super) fn widened(self, value: &Value, schema: Option<&Schema>, dialect: Dialect) -> String {
         let is_mysql = dialect == Dialect::MySql;
         let declared = schema.map(ColumnType::of);
@@ -155,8 +158,8 @@ impl Capacity {
                 }
                 let scale = match (self, declared) {
                     (Self::Integer(_), Some(ColumnType::Decimal { scale, .. })) => scale,
-                    (Self::Decimal(Some((_, own))), Some(ColumnType::Decimal { scale, .. })) => {
-                        scale.max(own)
+                    (Self::Decimal(Some((_, column_scale))), Some(ColumnType::Decimal { scale, .. })) => {
+                        scale.max(column_scale)
                     }
                     _ => MYSQL_SCALE_MAX,
                 };

@@ -1,4 +1,4 @@
-//! Debezium's JDBC sink. It unwraps change events and names their tables, and passes the rows to the JDBC sink.
+//! Debezium's JDBC sink, which unwraps change events, names their tables, and passes the rows to the JDBC sink.
 
 use connect::config::{Config, ConfigKey, Properties, Type, Validation, Validator};
 use connect::{
@@ -91,7 +91,8 @@ fn translate(config: &Config) -> Result<Config> {
     let given = copied
         .into_iter()
         .chain(renamed)
-        .filter_map(|(own, name)| Some((name, config.originals().get(own)?.clone())));
+        .filter_map(|(debezium_name, name)| Some((name, config.originals().get(debezium_name)?.clone())));
+
     let derived = [
         ("auto.create", evolves.to_string()),
         ("auto.evolve", evolves.to_string()),
@@ -120,9 +121,10 @@ impl DebeziumSinkTask {
         let (topic, SchemaAndValue { schema, value }) = (&record.record.topic, &record.record.value);
         let name = schema.as_ref().and_then(|schema| schema.name.as_deref()).unwrap_or_default();
         if name.starts_with("io.debezium.connector.") {
-            // A heartbeat, a schema change or a transaction boundary.
+            // The record is a heartbeat, a schema change or a transaction boundary.
             return Ok(None);
         }
+
         let row = match (value, value.field("op").and_then(Value::as_str)) {
             (Value::Struct(_), Some(operation))
                 if value.field("source").and(value.field("before")).and(value.field("after")).is_some() =>
@@ -146,6 +148,7 @@ impl DebeziumSinkTask {
                 ));
             }
         };
+
         let format =
             self.config.optional("table.name.format").unwrap_or(self.config.string("collection.name.format"));
         // A tombstone does not name its source, and the delete before it has removed the row.
@@ -154,6 +157,7 @@ impl DebeziumSinkTask {
         {
             return Ok(None);
         }
+
         let mut unwrapped = record.clone();
         unwrapped.record.topic = table_name(format, topic, value)?.into();
         unwrapped.record.value = row
@@ -167,11 +171,15 @@ impl DebeziumSinkTask {
         let [included, excluded] = ["field.include.list", "field.exclude.list"].map(|name| {
             let entries =
                 self.config.list(name).iter().map(|entry| entry.split_once(':').unwrap_or((topic, entry)));
-            entries.filter(|(own, _)| *own == topic).map(|(_, field)| field).collect::<Vec<_>>()
+            entries
+                .filter(|(entry_topic, _)| *entry_topic == topic)
+                .map(|(_, field)| field)
+                .collect::<Vec<_>>()
         });
         if included.is_empty() && excluded.is_empty() {
             return Ok(row.clone());
         }
+
         let is_selected =
             |name: &str| (included.is_empty() || included.contains(&name)) && !excluded.contains(&name);
         let fields = row
@@ -187,6 +195,7 @@ impl DebeziumSinkTask {
     }
 }
 
+/// Expands `${topic}` and `${source.FIELD}` in a format for table names.
 fn table_name(mut format: &str, topic: &str, event: &Value) -> Result<String> {
     let mut name = String::new();
     while let Some((before, (variable, rest))) =
@@ -230,6 +239,7 @@ impl SinkTask for DebeziumSinkTask {
             match self.unwrap(record) {
                 Ok(row) => rows.extend(row),
                 Err(error) => {
+                    // The rows before this record are written first, so that records take effect in their order.
                     self.sink.put(&std::mem::take(&mut rows)).await?;
                     self.sink
                         .context

@@ -6,17 +6,18 @@ use connect::{Schema, SchemaRef, Value};
 use super::rounding_check::Digits;
 use crate::common::column_types::{ColumnType, Unit, variable_scale_decimal};
 use crate::common::sql_datetime::{self, Zone};
-use crate::jdbc::dialect::{Dialect, WITH_TIME_ZONE, Writing};
+use crate::jdbc::dialect::{Dialect, SqlFormatter, WITH_TIME_ZONE};
 
+/// A semantic type whose values must be converted before a database can read them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Meaning {
+pub(super) enum SemanticType {
     Day,
     /// A time of day, with its unit in microseconds.
     Time(i64),
     /// A timestamp, with its unit in microseconds.
-    Moment(i64),
+    Timestamp(i64),
     /// An instant as text.
-    ZonedMoment,
+    ZonedTimestamp,
     /// An instant as a count.
     Instant(Unit),
     /// A time of day in nanoseconds.
@@ -28,8 +29,8 @@ pub(super) enum Meaning {
     Bits(usize),
 }
 
-impl Meaning {
-    /// An array has the meaning of its elements.
+impl SemanticType {
+    /// Returns the semantic type of a schema. An array has the semantic type of its elements.
     pub(super) fn of(schema: &Schema) -> Option<Self> {
         if let Kind::Array(element) = &schema.kind {
             return Self::of(element);
@@ -42,8 +43,8 @@ impl Meaning {
         Some(match ColumnType::of_debezium(schema)? {
             ColumnType::Date => Self::Day,
             ColumnType::Time(unit) if unit != Unit::Nanos => Self::Time(unit.nanos() / 1000),
-            ColumnType::Timestamp(unit) if unit != Unit::Nanos => Self::Moment(unit.nanos() / 1000),
-            ColumnType::ZonedTimestamp(_) => Self::ZonedMoment,
+            ColumnType::Timestamp(unit) if unit != Unit::Nanos => Self::Timestamp(unit.nanos() / 1000),
+            ColumnType::ZonedTimestamp(_) => Self::ZonedTimestamp,
             ColumnType::VariableDecimal => Self::VariableScale,
             ColumnType::Duration => Self::Duration,
             ColumnType::Bits(length) => Self::Bits(length),
@@ -63,40 +64,50 @@ impl Meaning {
         }
     }
 
-    /// Returns the schema from which its column is created.
+    /// Returns the schema from which a column for this type is created.
     pub(super) fn schema(self, given: &Schema) -> SchemaRef {
         let schema = match self {
             _ if let Kind::Array(element) = &given.kind => Schema::array(self.schema(element)),
             Self::Day => Schema::date(),
             Self::Time(_) | Self::NanoTime => Schema::time(),
-            Self::Moment(_) => Schema::timestamp(),
-            Self::ZonedMoment | Self::Instant(_) => Schema::timestamp().parameter(WITH_TIME_ZONE, ""),
+            Self::Timestamp(_) => Schema::timestamp(),
+            Self::ZonedTimestamp | Self::Instant(_) => Schema::timestamp().parameter(WITH_TIME_ZONE, ""),
             Self::VariableScale => Schema::decimal(crate::common::schema_inference::SCALE_WITHOUT_LIMIT),
             Self::Duration | Self::Bits(_) => return given.clone().into(),
         };
+
         let mut default = given.default.clone();
         if let Some(value) = &mut default {
-            // For SQLite the result has Connect's own logical types, as `schema` does.
-            self.apply(value, &Writing { dialect: Dialect::Sqlite, quoted: true, zone: Zone::default() });
+            // The default is converted as for SQLite, because only that result has Connect's own logical types, as
+            // `schema` does.
+            self.apply(
+                value,
+                &SqlFormatter { dialect: Dialect::Sqlite, quoted: true, zone: Zone::default() },
+            );
         }
         Schema { optional: given.optional, default, ..schema }.into()
     }
 
     /// Converts a value in place. A value of an unexpected type is left unchanged.
-    pub(super) fn apply(self, value: &mut Value, writing: &Writing) {
+    pub(super) fn apply(self, value: &mut Value, formatter: &SqlFormatter) {
         if let Value::Array(elements) = value {
-            return elements.iter_mut().for_each(|element| self.apply(element, writing));
+            for element in elements {
+                self.apply(element, formatter);
+            }
+            return;
         }
-        let sqlite = writing.dialect == Dialect::Sqlite;
-        let is_instant = writing.dialect == Dialect::PostgreSql;
-        let moment = |micros: i64| match writing.dialect {
+
+        let sqlite = formatter.dialect == Dialect::Sqlite;
+        let is_instant = formatter.dialect == Dialect::PostgreSql;
+        let timestamp = |micros: i64| match formatter.dialect {
             Dialect::Sqlite => Value::Timestamp(sql_datetime::to_ms(micros)),
             // Columns without a time zone ignore the offset.
-            _ => Value::String(sql_datetime::write_timestamp(micros, writing.zone, is_instant)),
+            _ => Value::String(sql_datetime::write_timestamp(micros, formatter.zone, is_instant)),
         };
-        let meant = match (self, &*value) {
+
+        let converted = match (self, &*value) {
             (Self::Duration, Value::Int64(micros)) => Value::String(sql_datetime::write_time(*micros)),
-            (Self::Bits(length), Value::Bytes(bytes)) if writing.dialect == Dialect::PostgreSql => {
+            (Self::Bits(length), Value::Bytes(bytes)) if formatter.dialect == Dialect::PostgreSql => {
                 let digit =
                     |index: usize| char::from(b'0' + (bytes.get(index / 8).unwrap_or(&0) >> (index % 8) & 1));
                 Value::String((0..length).rev().map(digit).collect())
@@ -106,10 +117,10 @@ impl Meaning {
             (Self::Day, Value::String(text)) if let Some(days) = sql_datetime::read_date(text) => {
                 Value::Date(days)
             }
-            (Self::Instant(unit), Value::Int64(count)) => moment(count.div_euclid(1000 / unit.nanos())),
+            (Self::Instant(unit), Value::Int64(count)) => timestamp(count.div_euclid(1000 / unit.nanos())),
             (Self::NanoTime, Value::Int64(nanos)) => {
                 *value = Value::Int64(nanos / 1000);
-                return Self::Time(1).apply(value, writing);
+                return Self::Time(1).apply(value, formatter);
             }
             (Self::Time(unit), value) if sqlite => {
                 let ms =
@@ -119,25 +130,25 @@ impl Meaning {
             (Self::Time(unit), Value::Int32(_) | Value::Int64(_)) => {
                 Value::String(sql_datetime::write_time(value.as_i64().unwrap_or(0).saturating_mul(unit)))
             }
-            (Self::Moment(unit), Value::Int64(count)) if sqlite => moment(count.saturating_mul(unit)),
+            (Self::Timestamp(unit), Value::Int64(count)) if sqlite => timestamp(count.saturating_mul(unit)),
             // A captured timestamp without a time zone keeps its clock time.
-            (Self::Moment(unit), Value::Int64(count)) => {
+            (Self::Timestamp(unit), Value::Int64(count)) => {
                 sql_datetime::write_timestamp(count.saturating_mul(unit), Zone::default(), false).into()
             }
-            (Self::ZonedMoment, _)
-                if writing.dialect == Dialect::MySql
+            (Self::ZonedTimestamp, _)
+                if formatter.dialect == Dialect::MySql
                     && value.as_str().is_some_and(|text| text.ends_with('Z')) =>
             {
                 return;
             }
-            (Self::ZonedMoment, Value::String(text)) => {
-                sql_datetime::read_timestamp(text, Zone::default()).map_or_else(|| value.clone(), moment)
+            (Self::ZonedTimestamp, Value::String(text)) => {
+                sql_datetime::read_timestamp(text, Zone::default()).map_or_else(|| value.clone(), timestamp)
             }
             (Self::VariableScale, number) if let Some(number) = variable_scale_decimal(number) => {
                 number.into()
             }
             _ => return,
         };
-        *value = meant;
+        *value = converted;
     }
 }

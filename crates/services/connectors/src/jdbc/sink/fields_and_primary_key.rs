@@ -5,13 +5,13 @@ use connect::data::SchemaAndValue;
 use connect::{Error, Result, Schema, SchemaRef, SinkRecord, Value, Warnings};
 use formats::captured::VIEW_SCHEMA_NAME;
 
-use super::debezium_types::Meaning;
+use super::debezium_types::SemanticType;
 use crate::common::schema_inference::schema_of;
 use crate::jdbc::database::InsertMode;
 
 const TOPIC_COLUMN: &str = "__connect_topic";
 
-/// `pk.mode`.
+/// The setting `pk.mode`: where a row's primary key comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum KeyMode {
     #[default]
@@ -30,6 +30,7 @@ pub(super) struct Columns {
     pub(super) warnings: Warnings,
     /// Whether no converter was chosen, so that the table follows the source and not Confluent's connector.
     pub(super) follows_source: bool,
+    /// Whether a null is written as its schema's default: `replace.null.with.default`.
     defaults: bool,
     pub(super) key_mode: KeyMode,
     key_fields: Vec<String>,
@@ -44,62 +45,62 @@ pub(super) struct Column {
     pub(super) schema: Option<SchemaRef>,
     /// The schema as the record has it.
     pub(super) declared: Option<SchemaRef>,
-    /// Its Debezium semantic type, if any.
-    pub(super) meaning: Option<Meaning>,
-    pick: Pick,
+    /// The column's Debezium semantic type, if any.
+    pub(super) semantic_type: Option<SemanticType>,
+    pick: ValueSource,
 }
 
 impl Column {
-    fn new(name: String, schema: Option<SchemaRef>, pick: Pick) -> Self {
+    fn new(name: String, schema: Option<SchemaRef>, pick: ValueSource) -> Self {
         let declared = schema.clone();
-        let meaning = schema.as_deref().and_then(Meaning::of);
-        let schema = match (&meaning, schema) {
-            (Some(meaning), Some(schema)) => Some(meaning.schema(&schema)),
+        let semantic_type = schema.as_deref().and_then(SemanticType::of);
+        let schema = match (&semantic_type, schema) {
+            (Some(semantic_type), Some(schema)) => Some(semantic_type.schema(&schema)),
             (_, schema) => schema,
         };
-        Self { name, schema, declared, meaning, pick }
+        Self { name, schema, declared, semantic_type, pick }
     }
 }
 
 /// Where in a record a column's value comes from.
 #[derive(Clone, Debug, PartialEq)]
-enum Pick {
+enum ValueSource {
     Topic,
     Partition,
     Offset,
     Key,
-    KeyField(Place),
-    ValueField(Place),
+    KeyField(FieldRef),
+    ValueField(FieldRef),
 }
 
 /// A struct field by index, or a map entry by name.
 #[derive(Clone, Debug, PartialEq)]
-enum Place {
+enum FieldRef {
     Index(usize),
     Name(String),
 }
 
 /// The column layout that records of one shape share. It is cached to avoid lookups by name.
 #[derive(Clone, Debug)]
-pub(super) struct Form {
+pub(super) struct RowLayout {
     pub(super) columns: Vec<Column>,
     /// The number of leading columns that form the key.
     pub(super) keys: usize,
-    key: Seen,
-    value: Seen,
+    key: DataShape,
+    value: DataShape,
     defaults: bool,
 }
 
 /// The shape of a key or value.
 #[derive(Clone, Debug)]
-enum Seen {
+enum DataShape {
     Schema(SchemaRef),
     /// A map's entry names, with their types where known.
     Entries(Vec<(String, &'static str)>),
     Plain(&'static str),
 }
 
-impl Seen {
+impl DataShape {
     fn of(data: &SchemaAndValue) -> Self {
         match (&data.schema, &data.value) {
             (Some(schema), value) if !value.is_null() => Self::Schema(schema.clone()),
@@ -129,7 +130,7 @@ impl Seen {
     }
 }
 
-impl Form {
+impl RowLayout {
     /// Returns whether a record has this shape.
     pub(super) fn fits(&self, record: &SinkRecord) -> bool {
         self.key.fits(&record.record.key) && self.value.fits(&record.record.value)
@@ -137,23 +138,23 @@ impl Form {
 
     /// Whether the column types were inferred from values.
     pub(super) fn is_inferred(&self) -> bool {
-        matches!(self.value, Seen::Entries(_))
+        matches!(self.value, DataShape::Entries(_))
     }
 
-    /// Whether its records are the rows of a captured table, by the name that Debezium gives their schema.
+    /// Whether the records are the rows of a captured table, judging by the name that Debezium gives their schema.
     pub(super) fn is_captured(&self) -> bool {
-        matches!(&self.value, Seen::Schema(schema) if schema.name.as_deref().is_some_and(|name| name.ends_with(".Value")))
+        matches!(&self.value, DataShape::Schema(schema) if schema.name.as_deref().is_some_and(|name| name.ends_with(".Value")))
     }
 
-    /// Whether its records are the rows of a view, with their types.
+    /// Whether the records are the rows of a view, with their types.
     pub(super) fn is_view(&self) -> bool {
-        matches!(&self.value, Seen::Schema(schema) if is_of_view(schema))
+        matches!(&self.value, DataShape::Schema(schema) if is_of_view(schema))
     }
 
-    /// Whether its key columns are those of a view.
+    /// Whether the key columns come from the key of a view.
     pub(super) fn has_view_key(&self) -> bool {
-        let is_from_key = |column: &Column| matches!(column.pick, Pick::KeyField(_));
-        matches!(&self.key, Seen::Schema(schema) if is_of_view(schema))
+        let is_from_key = |column: &Column| matches!(column.pick, ValueSource::KeyField(_));
+        matches!(&self.key, DataShape::Schema(schema) if is_of_view(schema))
             && self.columns.iter().any(is_from_key)
     }
 
@@ -170,10 +171,10 @@ impl Form {
     }
 }
 
-impl Pick {
+impl ValueSource {
     fn take(&self, record: &SinkRecord, defaults: bool) -> Value {
-        let field = |data: &SchemaAndValue, place: &Place| match (&data.value, place) {
-            (Value::Struct(value), Place::Index(index)) => {
+        let field = |data: &SchemaAndValue, place: &FieldRef| match (&data.value, place) {
+            (Value::Struct(value), FieldRef::Index(index)) => {
                 let found = value.values().get(*index).cloned().unwrap_or_default();
                 // A null is replaced by its schema's default.
                 let schema = || {
@@ -181,9 +182,10 @@ impl Pick {
                 };
                 if found.is_null() && defaults { schema().unwrap_or_default() } else { found }
             }
-            (Value::Map(map), Place::Name(name)) => map.get(name.as_str()).cloned().unwrap_or_default(),
+            (Value::Map(map), FieldRef::Name(name)) => map.get(name.as_str()).cloned().unwrap_or_default(),
             _ => Value::Null,
         };
+
         match self {
             Self::Topic => Value::from(&*record.origin.topic),
             Self::Partition => Value::Int32(record.origin.partition.0),
@@ -200,21 +202,21 @@ fn is_of_view(schema: &Schema) -> bool {
 }
 
 /// Returns the fields of a struct or a map.
-fn fields(data: &SchemaAndValue) -> Option<Vec<(String, Option<SchemaRef>, Place)>> {
+fn fields(data: &SchemaAndValue) -> Option<Vec<(String, Option<SchemaRef>, FieldRef)>> {
     match &data.value {
         Value::Struct(value) => {
             let fields = value.schema().fields().iter().enumerate();
             Some(
                 fields
                     .map(|(index, (name, schema))| {
-                        (name.to_string(), Some(schema.clone()), Place::Index(index))
+                        (name.to_string(), Some(schema.clone()), FieldRef::Index(index))
                     })
                     .collect(),
             )
         }
         Value::Map(map) => Some(
             map.iter()
-                .map(|(name, value)| (name.to_string(), schema_of(value), Place::Name(name.to_string())))
+                .map(|(name, value)| (name.to_string(), schema_of(value), FieldRef::Name(name.to_string())))
                 .collect(),
         ),
         _ => None,
@@ -249,7 +251,7 @@ impl Columns {
     ///
     /// # Errors
     /// The record lacks a required key or field.
-    pub(super) fn form(&self, record: &SinkRecord) -> Result<Form> {
+    pub(super) fn layout(&self, record: &SinkRecord) -> Result<RowLayout> {
         let record = &record.record;
         let deleted = record.value.value.is_null();
         if deleted && !(self.deletes && self.key_mode == KeyMode::RecordKey) {
@@ -257,6 +259,7 @@ impl Columns {
                 "the record has no value. With delete.enabled=true and pk.mode=record_key that deletes a row",
             ));
         }
+
         let values = match fields(&record.value) {
             Some(fields) => fields,
             None if deleted => Vec::new(),
@@ -267,32 +270,37 @@ impl Columns {
                 )));
             }
         };
+
         let mut columns = self.key_columns(record, &values)?;
         let keys = columns.len();
         let wanted = |name: &String| self.value_fields.is_empty() || self.value_fields.contains(name);
         for (name, schema, place) in values {
             if wanted(&name) && !columns[..keys].iter().any(|column| column.name == name) {
-                columns.push(Column::new(name, schema, Pick::ValueField(place)));
+                columns.push(Column::new(name, schema, ValueSource::ValueField(place)));
             }
         }
         if columns.is_empty() {
             return Err(Error::data("no field of the record is to be written"));
         }
-        Ok(Form {
+
+        Ok(RowLayout {
             columns,
             keys,
             defaults: self.defaults,
-            key: Seen::of(&record.key),
-            value: Seen::of(&record.value),
+            key: DataShape::of(&record.key),
+            value: DataShape::of(&record.value),
         })
     }
 
+    /// Returns the columns of the primary key. `values` are the fields of the record's value.
     fn key_columns(
         &self,
         record: &connect::ConnectRecord,
-        values: &[(String, Option<SchemaRef>, Place)],
+        values: &[(String, Option<SchemaRef>, FieldRef)],
     ) -> Result<Vec<Column>> {
-        let chosen = |fields: Vec<(String, Option<SchemaRef>, Place)>, of: &str, pick: fn(Place) -> Pick| {
+        let chosen = |fields: Vec<(String, Option<SchemaRef>, FieldRef)>,
+                      of: &str,
+                      pick: fn(FieldRef) -> ValueSource| {
             let column = |(name, schema, place)| Column::new(name, schema, pick(place));
             if self.key_fields.is_empty() {
                 return Ok(fields.into_iter().map(column).collect());
@@ -310,16 +318,17 @@ impl Columns {
             };
             self.key_fields.iter().map(find).collect()
         };
+
         match self.key_mode {
             KeyMode::None => Ok(Vec::new()),
             KeyMode::Kafka => {
                 let names = [TOPIC_COLUMN, "__connect_partition", "__connect_offset"];
                 let schemas = [Schema::string(), Schema::int32(), Schema::int64()];
-                let picks = [Pick::Topic, Pick::Partition, Pick::Offset];
+                let picks = [ValueSource::Topic, ValueSource::Partition, ValueSource::Offset];
                 let name = |index: usize| {
                     self.key_fields.get(index).cloned().unwrap_or_else(|| names[index].to_owned())
                 };
-                let column = |(index, (schema, pick)): (usize, (Schema, Pick))| {
+                let column = |(index, (schema, pick)): (usize, (Schema, ValueSource))| {
                     Column::new(name(index), Some(schema.into()), pick)
                 };
                 Ok(schemas.into_iter().zip(picks).enumerate().map(column).collect())
@@ -331,9 +340,13 @@ impl Columns {
                         && self.mode != InsertMode::Insert
                         && record.key.schema.as_deref().is_some_and(is_of_view) =>
                 {
-                    Ok(vec![Column::new(TOPIC_COLUMN.to_owned(), Some(Schema::string().into()), Pick::Topic)])
+                    Ok(vec![Column::new(
+                        TOPIC_COLUMN.to_owned(),
+                        Some(Schema::string().into()),
+                        ValueSource::Topic,
+                    )])
                 }
-                Some(fields) => chosen(fields, "key", Pick::KeyField),
+                Some(fields) => chosen(fields, "key", ValueSource::KeyField),
                 None if record.key.value.is_null() => {
                     Err(Error::data("the record has no key, and pk.mode=record_key needs one"))
                 }
@@ -344,10 +357,10 @@ impl Columns {
                         ));
                     };
                     let schema = record.key.schema.clone().or_else(|| schema_of(&record.key.value));
-                    Ok(vec![Column::new(name.clone(), schema, Pick::Key)])
+                    Ok(vec![Column::new(name.clone(), schema, ValueSource::Key)])
                 }
             },
-            KeyMode::RecordValue => chosen(values.to_vec(), "value", Pick::ValueField),
+            KeyMode::RecordValue => chosen(values.to_vec(), "value", ValueSource::ValueField),
         }
     }
 }

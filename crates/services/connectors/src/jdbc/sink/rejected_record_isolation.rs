@@ -5,7 +5,8 @@ use connect::{ErrorKind, Result, SinkRecord};
 use super::JdbcSinkTask;
 
 impl JdbcSinkTask {
-    /// Writes records in one transaction. After a data error it writes the halves in order, down to the record at fault.
+    /// Writes records in one transaction. After a data error, writes the two halves in order, and halves again down to
+    /// the record at fault.
     pub(super) async fn write(&mut self, records: &[SinkRecord]) -> Result<()> {
         let mut parts = vec![records];
         while let Some(part) = parts.pop() {
@@ -22,6 +23,7 @@ impl JdbcSinkTask {
                     continue;
                 }
             }
+
             for last in part.chunk_by(|a, b| a.origin == b.origin).filter_map(<[_]>::last) {
                 self.context.written(last);
             }

@@ -32,8 +32,8 @@ impl Digits {
         }
     }
 
-    /// Counts a value that the column rounds. That is an error in a key, where rows would merge, and in an integer column, which may
-    /// have been inferred from whole numbers.
+    /// Warns of a value that the column would round. Rounding is an error in a key, where rows would merge, and in an
+    /// integer column, whose type may have been inferred from whole numbers.
     pub(super) fn check(
         self,
         value: &Value,
@@ -56,6 +56,7 @@ impl Digits {
         warnings.lossy_record(&format!("column {table}.{name}"), problem, "it is rounded")
     }
 
+    /// Whether a column of this type stores the value without rounding.
     pub(super) fn keeps(self, value: &Value) -> bool {
         let number: Option<Decimal> = match (value, self) {
             (Value::Int64(number), Self::Double) if number.unsigned_abs() > 1 << 53 => {
@@ -77,11 +78,13 @@ impl Digits {
             Self::Single => (number.to_f64() as f32).to_string().parse() == Ok(number.to_f64()),
             Self::Date => true,
         });
-        let clock = value
-            .as_str()
-            .filter(|_| self == Self::Date)
-            .and_then(|text| sql_datetime::read_time(text.get(11..)?));
-        fits && clock.unwrap_or(0) == 0
+
+        // A date column would drop any time of day but midnight.
+        let time_of_day = match value.as_str() {
+            Some(text) if self == Self::Date => text.get(11..).and_then(sql_datetime::read_time),
+            _ => None,
+        };
+        fits && time_of_day.unwrap_or(0) == 0
     }
 }
 

@@ -1,6 +1,7 @@
 //! Notices a table whose ids have begun again below the offset, so that `mode=incrementing` skips its new rows.
 //!
-//! A low highest id alone proves nothing, because the newest rows may have been deleted. One that grows does.
+//! A highest id below the offset proves nothing, because the newest rows may have been deleted. A highest id that
+//! grows below the offset does.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct LowIds {
     checked_at: Instant,
-    /// At the last check. That of an empty table is `i64::MIN`.
+    /// The table's highest id at the last check, or `i64::MIN` if the table was empty.
     highest: Option<i64>,
     is_reported: bool,
 }

@@ -13,12 +13,12 @@ use connect::{
 use tokio::time::Instant;
 
 use super::low_ids::LowIds;
-use crate::jdbc::database::{Database, Query, Row, Rows, TableId, places};
-use crate::jdbc::dialect::Writing;
-use crate::jdbc::types::Reading;
+use crate::jdbc::database::{Database, Query, Row, Rows, TableId, column_indexes};
+use crate::jdbc::dialect::SqlFormatter;
+use crate::jdbc::types::ReadOptions;
 
 /// A table or the custom query.
-pub(super) enum What {
+pub(super) enum QuerySource {
     Table(TableId),
     Query(String),
 }
@@ -27,8 +27,8 @@ pub(super) enum What {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Position {
     id: Option<i64>,
-    /// In microseconds.
-    moment: Option<i64>,
+    /// The timestamp, in microseconds since the epoch.
+    timestamp: Option<i64>,
 }
 
 const INCREMENTING: &str = "incrementing";
@@ -42,11 +42,12 @@ pub(super) fn limit_loses_rows(mode: &str, suffix: &str) -> bool {
     mode == "timestamp"
         && suffix
             .to_ascii_lowercase()
-            .split(|one: char| !one.is_alphabetic())
+            .split(|character: char| !character.is_alphabetic())
             .any(|word| matches!(word, "limit" | "fetch"))
 }
 
 pub(super) struct Querier {
+    /// The query without the mode's WHERE and ORDER BY clauses.
     context: SourceTaskContext,
     base: String,
     suffix: String,
@@ -54,37 +55,40 @@ pub(super) struct Querier {
     /// The incrementing column, if the mode has one.
     id: Option<String>,
     /// The timestamp columns, if the mode has them.
-    moments: Vec<String>,
+    timestamp_columns: Vec<String>,
     query: Query,
-    writing: Writing,
+    formatter: SqlFormatter,
     delay_ms: i64,
     source_partition: Arc<OffsetMap>,
     position: Position,
-    /// The table whose ids alone are the position, and its identity once that is known.
+    /// The table, if its ids alone are the position. Only then is the table checked for having been recreated.
     table: Option<TableId>,
+    /// The identity of `table`, once that is known.
     identity: Option<String>,
     low_ids: LowIds,
     /// When to read next.
     pub(super) due: Instant,
-    reading: Option<Open>,
+    reading: Option<OpenResultSet>,
     /// The schema of the last result set. The same `Arc` is reused while the table is unchanged.
     schema: Option<SchemaRef>,
 }
 
 /// An open result set.
-struct Open {
+struct OpenResultSet {
     rows: Rows,
+    /// The index of the incrementing column.
     id: Option<usize>,
     /// The last row, held back until it is known whether the next one has the same timestamp.
     held: Option<Row>,
+    /// The number of records returned so far.
     done: u64,
 }
 
 impl Querier {
     pub(super) async fn new(
-        what: What,
+        source: QuerySource,
         config: &Config,
-        mut writing: Writing,
+        mut formatter: SqlFormatter,
         context: &SourceTaskContext,
         database: &mut dyn Database,
     ) -> Result<Self> {
@@ -92,25 +96,34 @@ impl Querier {
         if limit_loses_rows(mode, config.string("query.suffix")) {
             return Err(Error::config(LIMIT_LOSES_ROWS));
         }
-        let (by_id, by_moment) = (mode.contains("incrementing"), mode.contains("timestamp"));
-        let moments = if by_moment { config.list("timestamp.column.name").to_vec() } else { Vec::new() };
+
+        let (by_id, by_timestamp) = (mode.contains("incrementing"), mode.contains("timestamp"));
+        let timestamp_columns =
+            if by_timestamp { config.list("timestamp.column.name").to_vec() } else { Vec::new() };
         let mut id = by_id.then(|| config.string("incrementing.column.name").to_owned());
         let prefix = config.string("topic.prefix");
-        let mut old = None;
-        let (base, topic, partition) = match &what {
-            What::Query(query) => (
+        let mut legacy_partition = None;
+        let (base, topic, partition) = match &source {
+            QuerySource::Query(query) => (
                 query.trim_end().trim_end_matches(';').to_owned(),
                 prefix.to_owned(),
                 OffsetMap::from_iter([("query".to_owned(), "query".into())]),
             ),
-            What::Table(table) => {
-                check_columns(table, &mut id, &moments, config.boolean("validate.non.null"), database)
-                    .await?;
-                old = Some(OffsetMap::from_iter([("table".to_owned(), table.name.as_str().into())]));
+            QuerySource::Table(table) => {
+                check_columns(
+                    table,
+                    &mut id,
+                    &timestamp_columns,
+                    config.boolean("validate.non.null"),
+                    database,
+                )
+                .await?;
+                legacy_partition =
+                    Some(OffsetMap::from_iter([("table".to_owned(), table.name.as_str().into())]));
                 let partition = [("protocol", "1".to_owned()), ("table", table.to_string())];
                 let partition = partition.map(|(name, value)| (name.to_owned(), value.into()));
                 (
-                    format!("SELECT * FROM {}", writing.table(table)),
+                    format!("SELECT * FROM {}", formatter.table(table)),
                     super::tables::topic(config, table),
                     partition.into_iter().collect(),
                 )
@@ -119,21 +132,23 @@ impl Querier {
         if topic.is_empty() {
             return Err(Error::config("topic.prefix is empty: with a query it is the name of the topic"));
         }
+
         // Fall back to the legacy source partition, which has only the table's name and no `protocol`.
-        let stored = context.offset(&partition).or_else(|| context.offset(&old?));
-        if database.compares_in_utc(&base, &moments).await? {
-            writing.zone = crate::common::sql_datetime::Zone::default();
+        let stored = context.offset(&partition).or_else(|| context.offset(&legacy_partition?));
+        if database.compares_in_utc(&base, &timestamp_columns).await? {
+            formatter.zone = crate::common::sql_datetime::Zone::default();
         }
         let identity = stored.as_ref().and_then(|offset| Some(offset.get(TABLE_ID)?.as_str()?.to_owned()));
         let position = match stored.filter(|offset| !offset.is_empty()) {
             Some(stored) => Position::read(&stored),
-            None => first_position(config, by_id, by_moment, database).await?,
+            None => first_position(config, by_id, by_timestamp, database).await?,
         };
+
         Ok(Self {
             query: Query {
-                name: if let What::Table(table) = &what { Some(table.name.clone()) } else { None },
-                moments: moments.clone(),
-                reading: Reading::of(config)?,
+                name: if let QuerySource::Table(table) = &source { Some(table.name.clone()) } else { None },
+                timestamp_columns: timestamp_columns.clone(),
+                reading: ReadOptions::of(config)?,
                 warnings: config.warnings().clone(),
                 batch: config.size("batch.max.rows"),
                 ..Query::default()
@@ -143,14 +158,14 @@ impl Querier {
             suffix: config.string("query.suffix").to_owned(),
             topic: topic.into(),
             id,
-            moments,
-            writing,
+            timestamp_columns,
+            formatter,
             delay_ms: config.int("timestamp.delay.interval.ms"),
             source_partition: Arc::new(partition),
             identity,
             low_ids: LowIds::default(),
-            table: match what {
-                What::Table(table) if by_id && !by_moment => Some(table),
+            table: match source {
+                QuerySource::Table(table) if by_id && !by_timestamp => Some(table),
                 _ => None,
             },
             position,
@@ -174,22 +189,23 @@ impl Querier {
     pub(super) async fn next(&mut self, database: &mut dyn Database) -> Result<Option<Vec<SourceRecord>>> {
         let mut open = match self.reading.take() {
             Some(open) => open,
-            None => self.ask(database).await?,
+            None => self.run_query(database).await?,
         };
         // In timestamp mode, only the next row shows whether this is the last with its timestamp.
-        let alone = self.id.is_none() && !self.moments.is_empty();
+        let by_timestamp_only = self.id.is_none() && !self.timestamp_columns.is_empty();
         let (rows, ended) = loop {
             let received = open.rows.batches.recv().await.transpose()?;
             let ended = received.is_none();
             let mut rows: Vec<Row> =
                 open.held.take().into_iter().chain(received.into_iter().flatten()).collect();
-            if alone && !ended {
+            if by_timestamp_only && !ended {
                 open.held = rows.pop();
             }
             if ended || !rows.is_empty() {
                 break (rows, ended);
             }
         };
+
         if ended && rows.is_empty() {
             if self.position == Position::default() && open.done > 0 {
                 // Bulk mode has no position. The empty offset marks the end of a pass, where a transaction can commit.
@@ -200,21 +216,23 @@ impl Querier {
             }
             return Ok(None);
         }
-        let next = open.held.as_ref().and_then(|row| row.moment);
+
+        let next = open.held.as_ref().and_then(|row| row.timestamp);
         let mut records = Vec::with_capacity(rows.len());
         let mut rows = rows.into_iter().peekable();
         let (mut position, mut skipped_to) = (self.position, None);
         while let Some(mut row) = rows.next() {
-            let following = rows.peek().map_or(next, |row| row.moment);
-            let last_of_moment = !alone || following != row.moment;
-            if last_of_moment {
+            let following = rows.peek().map_or(next, |row| row.timestamp);
+            let is_last_of_timestamp = !by_timestamp_only || following != row.timestamp;
+            if is_last_of_timestamp {
                 position = self.position_after(position, &row, open.id)?;
             }
-            let mut source_offset = position.write().filter(|_| last_of_moment);
-            // The worker stores only a poll's last offset.
+            let mut source_offset = position.write().filter(|_| is_last_of_timestamp);
+            // The table's identity goes only into a poll's last offset, because the worker stores only that one.
             if let (Some(offset), Some(identity), None) = (&mut source_offset, &self.identity, rows.peek()) {
                 offset.insert(TABLE_ID.to_owned(), identity.as_str().into());
             }
+
             let error = row.error.take();
             let value = SchemaAndValue::from(Struct::of(open.rows.schema.clone(), row.values)?);
             let record = ConnectRecord::new(self.topic.clone(), value);
@@ -230,6 +248,7 @@ impl Querier {
                 skipped_to = None;
             }
         }
+
         if let Some(offset) = skipped_to {
             self.context.advance(self.source_partition.clone(), offset);
         }
@@ -251,10 +270,11 @@ impl Querier {
         if !self.low_ids.is_due() {
             return Ok(());
         }
-        let id = self.writing.name(id);
+
+        let id = self.formatter.name(id);
         let sql = format!(
             "SELECT {id} FROM {} WHERE {id} IS NOT NULL ORDER BY {id} DESC LIMIT 1",
-            self.writing.table(table)
+            self.formatter.table(table)
         );
         let mut rows = database.select(Query { sql, name: None, ..self.query.clone() }).await?;
         let mut highest = None;
@@ -265,7 +285,8 @@ impl Querier {
         Ok(())
     }
 
-    async fn ask(&mut self, database: &mut dyn Database) -> Result<Open> {
+    /// Starts the query for the rows after the position. Fails if the table is not the one that the offset belongs to.
+    async fn run_query(&mut self, database: &mut dyn Database) -> Result<OpenResultSet> {
         if let Some(table) = &self.table
             && let Some(current) = database.table_identity(table).await?
             && *self.identity.get_or_insert_with(|| current.clone()) != current
@@ -274,42 +295,47 @@ impl Querier {
                 "{table} is not the table that the offset belongs to: it was recreated, restored or moved. Stop the connector, and set the offset to continue there, or reset it to read all rows"
             )));
         }
-        let now = if self.moments.is_empty() { 0 } else { database.now().await? };
+
+        let now = if self.timestamp_columns.is_empty() { 0 } else { database.now().await? };
         self.query.sql = self.sql(now.saturating_sub(self.delay_ms.saturating_mul(1000)));
         let mut rows = database.select(self.query.clone()).await?;
+
         match &self.schema {
             Some(known) if **known == *rows.schema => rows.schema = known.clone(),
             _ => self.schema = Some(rows.schema.clone()),
         }
         let names: Vec<_> = rows.schema.fields().iter().map(|(name, _)| &**name).collect();
         let id = match &self.id {
-            Some(id) => places(std::slice::from_ref(id), &names)?.pop(),
+            Some(id) => column_indexes(std::slice::from_ref(id), &names)?.pop(),
             None => None,
         };
-        Ok(Open { rows, id, held: None, done: 0 })
+        Ok(OpenResultSet { rows, id, held: None, done: 0 })
     }
 
     /// Returns the query for rows after the position and before the timestamp `end`.
     fn sql(&self, end: i64) -> String {
         let mut sql = self.base.clone();
-        let id = self.id.as_ref().map(|id| self.writing.name(id));
+        let id = self.id.as_ref().map(|id| self.formatter.name(id));
         let last_id = self.position.id.unwrap_or(-1);
-        if self.moments.is_empty() {
+        if self.timestamp_columns.is_empty() {
             if let Some(id) = id {
                 sql.push_str(&format!(" WHERE {id} > {last_id} ORDER BY {id} ASC"));
             }
         } else {
-            let moment = self.writing.moment_of(&self.moments);
-            let (begin, end) =
-                (self.writing.moment(self.position.moment.unwrap_or(0)), self.writing.moment(end));
+            let timestamp = self.formatter.timestamp_expression(&self.timestamp_columns);
+            let (begin, end) = (
+                self.formatter.timestamp(self.position.timestamp.unwrap_or(0)),
+                self.formatter.timestamp(end),
+            );
             sql.push_str(&match id {
                 Some(id) => format!(
-                    " WHERE {moment} < {end} AND (({moment} = {begin} AND {id} > {last_id}) OR {moment} > {begin}) \
-                     ORDER BY {moment},{id} ASC"
+                    " WHERE {timestamp} < {end} AND (({timestamp} = {begin} AND {id} > {last_id}) OR {timestamp} > {begin}) \
+                     ORDER BY {timestamp},{id} ASC"
                 ),
-                None => format!(" WHERE {moment} > {begin} AND {moment} < {end} ORDER BY {moment} ASC"),
+                None => format!(" WHERE {timestamp} > {begin} AND {timestamp} < {end} ORDER BY {timestamp} ASC"),
             });
         }
+
         if !self.suffix.is_empty() {
             sql.push(' ');
             sql.push_str(&self.suffix);
@@ -327,7 +353,7 @@ impl Querier {
                 ))
             })
         });
-        Ok(Position { id: id.transpose()?.or(before.id), moment: row.moment.or(before.moment) })
+        Ok(Position { id: id.transpose()?.or(before.id), timestamp: row.timestamp.or(before.timestamp) })
     }
 }
 
@@ -348,7 +374,7 @@ impl Position {
         if let Some(id) = self.id {
             offset.insert(INCREMENTING.to_owned(), id.into());
         }
-        if let Some(micros) = self.moment {
+        if let Some(micros) = self.timestamp {
             offset.insert(TIMESTAMP.to_owned(), micros.div_euclid(1000).into());
             offset.insert(NANOS.to_owned(), (micros.rem_euclid(1_000_000) * 1000).into());
         }
@@ -357,11 +383,11 @@ impl Position {
 
     fn read(offset: &OffsetMap) -> Self {
         let number = |name: &str| offset.get(name).and_then(serde_json::Value::as_i64);
-        let moment = number(TIMESTAMP).map(|ms| match number(NANOS) {
+        let timestamp = number(TIMESTAMP).map(|ms| match number(NANOS) {
             Some(nanos) => ms.div_euclid(1000) * 1_000_000 + nanos / 1000,
             None => ms.saturating_mul(1000),
         });
-        Self { id: number(INCREMENTING), moment }
+        Self { id: number(INCREMENTING), timestamp }
     }
 }
 
@@ -380,31 +406,32 @@ pub(super) fn check_offset(partition: &OffsetMap, offset: Option<&OffsetMap>) ->
     Ok(())
 }
 
+/// Returns the position of a querier that has no stored offset.
 async fn first_position(
     config: &Config,
     by_id: bool,
-    by_moment: bool,
+    by_timestamp: bool,
     database: &mut dyn Database,
 ) -> Result<Position> {
     let id = by_id.then(|| config.int("incrementing.initial"));
     let given = config.originals().contains_key("timestamp.initial").then(|| config.int("timestamp.initial"));
-    let moment = match given {
-        _ if !by_moment => None,
+    let timestamp = match given {
+        _ if !by_timestamp => None,
         Some(-1) => Some(database.now().await?),
         given => Some(given.unwrap_or(0).saturating_mul(1000)),
     };
-    Ok(Position { id, moment })
+    Ok(Position { id, timestamp })
 }
 
 /// Finds the incrementing column, and checks that the mode's columns cannot miss rows.
 async fn check_columns(
     table: &TableId,
     id: &mut Option<String>,
-    moments: &[String],
+    timestamp_columns: &[String],
     never_null: bool,
     database: &mut dyn Database,
 ) -> Result<()> {
-    if id.is_none() && moments.is_empty() {
+    if id.is_none() && timestamp_columns.is_empty() {
         return Ok(());
     }
     let columns = database.columns(table).await?;
@@ -416,9 +443,10 @@ async fn check_columns(
             Error::fatal(format!("{table} has no column {name}; it has {}", all.join(", ")))
         })
     };
+
     if let Some(id) = id {
         let column = match id.as_str() {
-            "" => columns.iter().find(|column| column.automatic).ok_or_else(|| {
+            "" => columns.iter().find(|column| column.is_auto_increment).ok_or_else(|| {
                 Error::config(format!(
                     "{table} has no auto-incrementing column: name one in incrementing.column.name"
                 ))
@@ -433,14 +461,15 @@ async fn check_columns(
         }
         id.clone_from(&column.name);
     }
-    let mut nullable = !moments.is_empty();
-    for name in moments {
+
+    let mut nullable = !timestamp_columns.is_empty();
+    for name in timestamp_columns {
         nullable &= find(name)?.nullable;
     }
     if never_null && nullable {
         return Err(Error::config(format!(
             "{} of {table} may be null, and such rows would never be read: declare one NOT NULL, or set validate.non.null=false",
-            moments.join(" and ")
+            timestamp_columns.join(" and ")
         )));
     }
     Ok(())

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use crate::jdbc::database::TableId;
 
 /// The configured table filters.
-pub(super) struct Wanted {
+pub(super) struct TableFilter {
     included: Vec<String>,
     excluded: Vec<String>,
     include_patterns: Vec<Regex>,
@@ -19,12 +19,12 @@ pub(super) struct Wanted {
     qualified: bool,
 }
 
-impl Wanted {
+impl TableFilter {
     pub(super) fn of(config: &Config) -> Result<Self> {
         let names = |key: &str| config.list(key).iter().map(|name| name.replace(['"', '`'], "")).collect();
         let patterns = |key: &str| -> Result<Vec<Regex>> {
-            let whole = |text: &String| whole(text).map_err(|error| error.within(key));
-            config.list(key).iter().map(whole).collect()
+            let anchored = |text: &String| anchored(text).map_err(|error| error.within(key));
+            config.list(key).iter().map(anchored).collect()
         };
         // `%` and `_` are wildcards, as in SQL's LIKE.
         let like = |key: &str| match config.list(key) {
@@ -34,9 +34,10 @@ impl Wanted {
                     .iter()
                     .map(|name| regex::escape(name).replace('%', ".*").replace('_', "."))
                     .collect();
-                whole(&names.join("|")).map(Some)
+                anchored(&names.join("|")).map(Some)
             }
         };
+
         Ok(Self {
             included: names("table.whitelist"),
             excluded: names("table.blacklist"),
@@ -55,8 +56,9 @@ impl Wanted {
         self.included.iter().filter(|name| !found.contains(*name)).map(String::as_str).collect()
     }
 
-    /// Returns a sentence about those entries, if there are any.
-    pub(super) fn complaint(&self, tables: &[TableId]) -> Option<String> {
+    /// Returns a message that names the entries of `table.whitelist` which match none of these tables, if there are
+    /// any.
+    pub(super) fn missing_tables_message(&self, tables: &[TableId]) -> Option<String> {
         let missing = self.missing(tables).join(", ");
         (!missing.is_empty()).then(|| {
             format!("table.whitelist names tables that do not exist or are not of table.types: {missing}")
@@ -67,7 +69,7 @@ impl Wanted {
     ///
     /// # Errors
     /// When two of them would share a topic.
-    pub(super) fn among(&self, all: Vec<(TableId, String)>) -> Result<Vec<TableId>> {
+    pub(super) fn select_tables(&self, all: Vec<(TableId, String)>) -> Result<Vec<TableId>> {
         let fits = |pattern: &Option<Regex>, name: &str| {
             pattern.as_ref().is_none_or(|pattern| pattern.is_match(name))
         };
@@ -81,7 +83,7 @@ impl Wanted {
                 || listed(&self.included)
                 || matched(&self.include_patterns);
             let refused = listed(&self.excluded) || matched(&self.exclude_patterns);
-            let right_kind = self.kinds.iter().any(|one| one.eq_ignore_ascii_case(&kind));
+            let right_kind = self.kinds.iter().any(|wanted_kind| wanted_kind.eq_ignore_ascii_case(&kind));
             if !asked
                 || refused
                 || !right_kind
@@ -90,6 +92,7 @@ impl Wanted {
             {
                 continue;
             }
+
             if let Some(other) =
                 wanted.iter().find(|other| other.name == table.name).filter(|_| !self.qualified)
             {
@@ -104,7 +107,8 @@ impl Wanted {
     }
 }
 
-fn whole(pattern: &str) -> Result<Regex> {
+/// Compiles a pattern that must match a whole name.
+fn anchored(pattern: &str) -> Result<Regex> {
     Regex::new(&format!("^(?:{pattern})$")).map_err(|error| Error::config(error.to_string()))
 }
 
@@ -119,7 +123,7 @@ pub(super) fn topic(config: &Config, table: &TableId) -> String {
 }
 
 /// Divides the tables among the tasks, round-robin.
-pub(super) fn shared(tables: &[TableId], tasks_max: usize) -> Vec<Vec<TableId>> {
+pub(super) fn assign_to_tasks(tables: &[TableId], tasks_max: usize) -> Vec<Vec<TableId>> {
     let mut tasks = vec![Vec::new(); tasks_max.min(tables.len())];
     let count = tasks.len().max(1);
     for (index, table) in tables.iter().enumerate() {
@@ -141,6 +145,7 @@ pub(super) fn read(text: &str) -> Result<Vec<TableId>> {
     Ok(tables.into_iter().map(|[catalog, schema, name]| TableId { catalog, schema, name }).collect())
 }
 
+/// Returns the names by which a filter may refer to a table: alone, with its schema, and fully qualified.
 fn spellings(table: &TableId) -> [String; 3] {
     [table.name.clone(), format!("{}.{}", table.schema, table.name), table.to_string()]
 }
@@ -173,7 +178,7 @@ mod tests {
                     .collect();
             properties.entry("mode".to_owned()).or_insert_with(|| "bulk".to_owned());
             let config = Config::parse(&[crate::jdbc::source::KEYS], &properties).unwrap();
-            let chosen = Wanted::of(&config).and_then(|wanted| wanted.among(all()));
+            let chosen = TableFilter::of(&config).and_then(|wanted| wanted.select_tables(all()));
             let chosen =
                 chosen.map(|tables| tables.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "));
             assert_eq!(
@@ -207,9 +212,9 @@ mod tests {
                 .map(|task| task.iter().map(|table| &*table.name).collect::<String>())
                 .collect::<Vec<_>>()
         };
-        assert_eq!(names(shared(&tables, 2)), ["ac", "b"]);
-        assert_eq!(names(shared(&tables, 9)), ["a", "b", "c"]);
-        assert_eq!(names(shared(&[], 9)), [""; 0]);
+        assert_eq!(names(assign_to_tasks(&tables, 2)), ["ac", "b"]);
+        assert_eq!(names(assign_to_tasks(&tables, 9)), ["a", "b", "c"]);
+        assert_eq!(names(assign_to_tasks(&[], 9)), [""; 0]);
         assert_eq!(read(&write(&tables)).unwrap(), tables);
     }
 }

@@ -39,9 +39,9 @@ async fn the_source_loses_no_row() {
                 loop {
                     match source.task.poll().await {
                         Ok(records) if records.is_empty() => break,
-                        Ok(records) => ids.extend(
-                            records.iter().map(|one| one.record.value.value.field("id").unwrap().as_i64()),
-                        ),
+                        Ok(records) => ids.extend(records.iter().map(|source_record| {
+                            source_record.record.value.value.field("id").unwrap().as_i64()
+                        })),
                         Err(error) => assert!(error.is_retriable(), "{error}"),
                     }
                 }

@@ -19,7 +19,7 @@ async fn each_mode_reads_what_is_new() {
             rows.iter().map(|row| row.split('|').nth(1).unwrap().to_owned()).collect::<String>()
         };
         let by_id = [("mode", "incrementing"), ("incrementing.column.name", "id")];
-        let by_moment = [("mode", "timestamp"), ("timestamp.column.name", "changed")];
+        let by_timestamp = [("mode", "timestamp"), ("timestamp.column.name", "changed")];
         let by_both = [
             ("mode", "timestamp+incrementing"),
             ("timestamp.column.name", "changed"),
@@ -27,7 +27,7 @@ async fn each_mode_reads_what_is_new() {
         ];
         let query = [("query", "SELECT id, name, changed FROM orders"), ("topic.prefix", "all")];
         let by_query: Vec<_> = by_both.iter().chain(&query).copied().collect();
-        let modes: [&[(&str, &str)]; 4] = [&by_id, &by_moment, &by_both, &by_query];
+        let modes: [&[(&str, &str)]; 4] = [&by_id, &by_timestamp, &by_both, &by_query];
         let offsets = modes.map(|_| StoredOffsets::default());
         for (mode, offsets) in modes.iter().zip(&offsets) {
             let mut source = start(offsets, mode).await;

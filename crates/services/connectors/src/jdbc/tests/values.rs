@@ -305,11 +305,11 @@ async fn a_zero_date_is_null_unless_the_url_or_the_column_forbids_it() {
 
 #[tokio::test]
 async fn tables_on_two_mysql_servers_have_different_identities() {
-    let (Some(one), Some(other)) = tokio::join!(Place::mysql(), Place::mariadb()) else { return };
+    let (Some(mysql), Some(mariadb)) = tokio::join!(Place::mysql(), Place::mariadb()) else { return };
     let identity =
         async |place: &Place| place.open().await.table_identity(&Default::default()).await.unwrap().unwrap();
-    assert_eq!(identity(&one).await, identity(&one).await);
-    assert_ne!(identity(&one).await, identity(&other).await);
+    assert_eq!(identity(&mysql).await, identity(&mysql).await);
+    assert_ne!(identity(&mysql).await, identity(&mariadb).await);
 }
 
 #[tokio::test]
