@@ -8,7 +8,8 @@
 //!   schema_history.rs ◄─ ddl.rs, schema_recovery.rs
 //! position.rs ◄─ resume.rs, gtid.rs, stored_history.rs
 //! ```
-//! With `binlog_row_metadata=FULL` the binlog describes the columns of each row as they were when it was written. Without it, the history does.
+//! With `binlog_row_metadata=FULL`, the binlog describes the columns of each row as they were when the row was
+//! written. Without that setting, the schema history describes them. Start reading at `source.rs`.
 //!
 //! Invariant: an offset is a binlog position between two transactions, and all changes before it have been returned.
 

@@ -39,7 +39,8 @@ pub(super) mod event {
     pub(crate) const MARIADB_GTID_LIST: u8 = 163;
     pub(crate) const COMPRESSED_QUERY: u8 = 165;
     pub(crate) const COMPRESSED_ROWS: std::ops::RangeInclusive<u8> = 166..=171;
-    /// Stop, rotation, statement variables, the file of LOAD DATA, heartbeats, comments, group replication, checkpoints and encryption.
+    /// The event types that carry no row or schema change: stop, rotation, statement variables, the file of LOAD DATA,
+    /// heartbeats, comments, group replication, checkpoints and encryption.
     pub(crate) const WITHOUT_DATA: [u8; 18] =
         [3, 4, 5, 9, 11, 13, 14, 15, 17, 27, 28, 29, 36, 37, 41, 160, 161, 164];
     pub(crate) const FLAG_IGNORABLE: u64 = 0x80;
@@ -49,7 +50,7 @@ pub(super) fn malformed() -> Error {
     Error::fatal("the event is malformed")
 }
 
-/// A byte of a binlog file.
+/// A position in the binlog: a file, and a byte offset in that file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Coordinates {
     pub(super) file: Arc<str>,
@@ -67,7 +68,7 @@ impl Coordinates {
     }
 }
 
-/// A file's number can outgrow its six digits.
+/// Orders by the length of the file's name first, because a file's number can outgrow its six digits.
 impl PartialOrd for Coordinates {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         (self.file.len(), &self.file, self.offset).partial_cmp(&(other.file.len(), &other.file, other.offset))
@@ -101,7 +102,7 @@ pub(super) struct Event {
     /// The offset of the next event, or 0 if this one is not in a file.
     end: u32,
     pub(super) flags: u64,
-    /// Without the header and the checksum.
+    /// The event's body, without the header and the checksum.
     pub(super) data: Bytes,
 }
 
@@ -130,7 +131,8 @@ impl Event {
         matches!(self.kind, event::GTID | event::ANONYMOUS_GTID | event::TAGGED_GTID | event::MARIADB_GTID)
     }
 
-    /// Whether it begins the start or the rollback of a two-phase ALTER of MariaDB. Only the commit changes the table.
+    /// Whether this event begins the start or the rollback of MariaDB's two-phase ALTER. Only the commit of such an
+    /// ALTER changes the table.
     fn begins_uncommitted_alter(&self) -> bool {
         const HAS_COMMIT_ID: u8 = 2;
         const XA: u8 = 64 | 128;
@@ -156,7 +158,7 @@ pub(super) struct Fingerprint {
 
 pub(super) struct Binlog {
     connection: Connection,
-    /// `None` before the first format description.
+    /// Whether events end in a checksum, or `None` before the first format description.
     has_checksums: Option<bool>,
     /// The decompressed events of a transaction, while they are being read.
     payload: Option<Box<dyn Read + Send>>,
@@ -174,7 +176,7 @@ impl Binlog {
         from: &Coordinates,
         wants_statements: bool,
     ) -> Result<Self> {
-        // With this value, the events before the first format description have no checksum.
+        // With the checksum set to NONE, the events before the first format description have no checksum.
         let options = "SET @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE', @mariadb_slave_capability = 4, \
             @master_heartbeat_period = 10000000000, @source_heartbeat_period = 10000000000";
         connection.query(options).await?;
@@ -189,7 +191,7 @@ impl Binlog {
         })
     }
 
-    /// Opens another connection, for [`Self::next_before`].
+    /// Opens a separate connection that reads the binlog up to its present end, with [`Self::next_before`].
     pub(super) async fn scan(settings: &Settings, from: &Coordinates) -> Result<Self> {
         Self::follow(Connection::open(settings).await?, 0, from, false).await
     }
@@ -198,7 +200,7 @@ impl Binlog {
         self.connection.is_mariadb
     }
 
-    /// Waits for more bytes. It is cancellation safe.
+    /// Waits for more bytes from the server. This method is cancellation safe.
     pub(super) async fn fill(&mut self) -> Result<()> {
         self.connection.fill().await
     }
@@ -232,23 +234,27 @@ impl Binlog {
         }
     }
 
+    /// Parses the event in a packet, verifies its checksum, and advances `end`.
     fn unpack(&mut self, packet: &Bytes) -> Result<Event> {
         if packet.first() != Some(&0) {
             return Err(Error::retriable("the server has ended the stream"));
         }
         let mut bytes = packet.slice(1..);
         let header = Event::read(&bytes).ok_or_else(malformed)?;
+
         if header.kind == event::FORMAT_DESCRIPTION {
             self.has_checksums = Some(bytes[bytes.len() - 5] == 1);
             self.end.offset = self.end.offset.max(header.end);
             return Ok(header);
         }
+
         let checksum = (self.has_checksums == Some(true)).then(|| bytes.split_off(bytes.len() - 4));
         let mut crc = flate2::Crc::new();
         crc.update(&bytes);
         if checksum.is_some_and(|checksum| *checksum != crc.sum().to_le_bytes()) {
             return Err(Error::fatal("the event's checksum is wrong"));
         }
+
         let event = Event::read(&bytes).ok_or_else(malformed)?;
         if event.begins_group() {
             self.in_uncommitted_alter = event.begins_uncommitted_alter();
@@ -256,8 +262,8 @@ impl Binlog {
         if event.kind == event::ROTATE && self.has_checksums.is_some() {
             let mut body = event.body();
             let offset = body.little(8).ok_or_else(malformed)? as u32;
-            (self.end, self.last_event) =
-                (Coordinates { file: String::from_utf8_lossy(body.0).into(), offset }, None);
+            self.end = Coordinates { file: String::from_utf8_lossy(body.0).into(), offset };
+            self.last_event = None;
         } else if event.end != 0 && event.seconds != 0 {
             self.end.offset = event.end;
             self.last_event = Some(Fingerprint { start: event.end.wrapping_sub(event.size), crc: crc.sum() });
@@ -265,6 +271,7 @@ impl Binlog {
         Ok(event)
     }
 
+    /// Returns the next event of the compressed transaction that is being read, if there is one.
     fn next_in_payload(&mut self) -> Result<Option<Event>> {
         let Some(payload) = &mut self.payload else { return Ok(None) };
         let failed = |error| Error::fatal(format!("cannot decompress the transaction: {error}"));
@@ -273,6 +280,7 @@ impl Binlog {
             self.payload = None;
             return Ok(None);
         }
+
         let size = bytes.get(9..).and_then(|rest| Cursor(rest).little(4)).ok_or_else(malformed)?;
         payload.take(size.saturating_sub(HEADER_BYTES as u64)).read_to_end(&mut bytes).map_err(failed)?;
         let is_whole = bytes.len() as u64 == size;

@@ -13,16 +13,16 @@ use crate::common::cdc::table_watch::TableName;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Trigger {
     Delete,
-    /// Of the column at this position, in a row of `width` columns.
+    /// An update of the column at this position, in a row of `width` columns.
     Update {
         position: usize,
         width: usize,
     },
-    /// Of columns that the event does not show.
+    /// An update of columns that the event does not show.
     AnyUpdate,
 }
 
-/// The same by the column's name in lower case. `None` is any column.
+/// A [`Trigger`] that names its column, in lower case. `Update(None)` is an update of any column.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Change<'a> {
     Delete,
@@ -50,7 +50,8 @@ struct ForeignKey {
 }
 
 impl ForeignKey {
-    /// `definition` is the child's, with one line for each constraint.
+    /// Reads the key's ON DELETE and ON UPDATE actions from the child table's `definition`, which has one line for
+    /// each constraint.
     fn read_actions(&mut self, definition: &str) {
         let start = format!("CONSTRAINT {} FOREIGN KEY", quote(&self.name));
         let line = definition.lines().find(|line| line.trim_start().starts_with(&start));
@@ -68,7 +69,11 @@ impl ForeignKey {
     fn action(&self, change: Change<'_>) -> Action {
         match change {
             Change::Delete => self.on_delete,
-            Change::Update(Some(column)) if self.columns.iter().all(|(own, _)| own != column) => Action::None,
+            Change::Update(Some(column))
+                if self.columns.iter().all(|(parent_column, _)| parent_column != column) =>
+            {
+                Action::None
+            }
             Change::Update(_) => self.on_update,
         }
     }
@@ -76,16 +81,18 @@ impl ForeignKey {
 
 #[derive(Default)]
 pub(super) struct Cascades {
-    /// Those that change their children.
+    /// The foreign keys whose actions change the child table.
     keys: Vec<ForeignKey>,
-    /// The names of their parents without their databases, and whether an update of one can cascade.
+    /// The names of those keys' parent tables, without their databases, and whether an update of each table can
+    /// cascade.
     parent_names: BTreeMap<String, bool>,
     /// The columns of the parents whose updates can cascade, as far as the user may see them.
     columns: BTreeMap<TableName, Vec<String>>,
 }
 
 impl Cascades {
-    /// MariaDB hides `REFERENTIAL_CONSTRAINTS` from a user with only SELECT, so the rules come from SHOW CREATE TABLE.
+    /// Reads the foreign keys that can change a captured table. MariaDB hides `REFERENTIAL_CONSTRAINTS` from a user
+    /// with only SELECT, so the actions come from SHOW CREATE TABLE.
     pub(super) async fn read(connection: &mut Connection, settings: &Settings) -> Result<Self> {
         let mut cascades = Self::default();
         let native = connection.query("SHOW VARIABLES LIKE 'innodb_native_foreign_keys'").await?;
@@ -93,6 +100,7 @@ impl Cascades {
             // The server applies the cascades above InnoDB, and logs them.
             return Ok(cascades);
         }
+
         let mut by_child = foreign_keys(connection).await?;
         let mut children =
             Vec::from_iter(by_child.keys().filter(|child| settings.takes_database(&child.0)).cloned());
@@ -130,17 +138,19 @@ impl Cascades {
         self.parent_names.get(name) == Some(&true)
     }
 
-    /// Returns the tables that a change of `table` reaches, also through others.
+    /// Returns the tables that a change of `table` cascades to, directly or through other tables.
     pub(super) fn reach<'a>(&'a self, table: &'a TableName, trigger: Trigger) -> BTreeSet<&'a TableName> {
         let first = match trigger {
             Trigger::Delete => Change::Delete,
             Trigger::Update { position, width } => {
-                // Otherwise the table has changed since the event, or hides columns from the user.
+                // If the widths differ, the table has changed since the event, or hides columns from the user. Any
+                // column may then be meant.
                 let columns = self.columns.get(table).filter(|columns| columns.len() == width);
                 Change::Update(columns.map(|columns| columns[position].as_str()))
             }
             Trigger::AnyUpdate => Change::Update(None),
         };
+
         let mut reached = BTreeSet::new();
         let mut followed = BTreeSet::new();
         let mut changes = vec![(table, first)];
@@ -152,8 +162,11 @@ impl Cascades {
                 match key.action(change) {
                     Action::None => continue,
                     Action::Delete => changes.push((&key.child, Change::Delete)),
-                    Action::Update => changes
-                        .extend(key.columns.iter().map(|(_, own)| (&key.child, Change::Update(Some(own))))),
+                    Action::Update => changes.extend(
+                        key.columns
+                            .iter()
+                            .map(|(_, child_column)| (&key.child, Change::Update(Some(child_column)))),
+                    ),
                 }
                 reached.insert(&key.child);
             }
@@ -167,7 +180,7 @@ async fn foreign_keys(connection: &mut Connection) -> Result<BTreeMap<TableName,
     let sql = "SELECT TABLE_SCHEMA, TABLE_NAME, CONSTRAINT_NAME, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME, REFERENCED_COLUMN_NAME, \
                COLUMN_NAME FROM information_schema.KEY_COLUMN_USAGE WHERE REFERENCED_TABLE_NAME IS NOT NULL ORDER BY 1, 2, 3";
     let mut by_child = BTreeMap::<_, Vec<_>>::new();
-    for rows in connection.query(sql).await?.chunk_by(|one, other| one[..3] == other[..3]) {
+    for rows in connection.query(sql).await?.chunk_by(|row, next| row[..3] == next[..3]) {
         let cell = |index| text(&rows[0], index).to_owned();
         let key = ForeignKey {
             child: (cell(0), cell(1)),
@@ -184,7 +197,8 @@ async fn foreign_keys(connection: &mut Connection) -> Result<BTreeMap<TableName,
     Ok(by_child)
 }
 
-/// Returns one column of a SHOW statement. It is empty if the table was dropped meanwhile, or the user may not read it.
+/// Returns one column of a SHOW statement's result. The result is empty if the table was dropped meanwhile, or the
+/// user may not read the table.
 async fn show(
     what: &str,
     column: usize,
@@ -230,7 +244,8 @@ mod tests {
             cascades.add(key);
         }
         let table = name("a");
-        let reached = |trigger| String::from_iter(cascades.reach(&table, trigger).iter().map(|one| &*one.1));
+        let reached =
+            |trigger| String::from_iter(cascades.reach(&table, trigger).iter().map(|table| &*table.1));
         assert_eq!(reached(Trigger::Delete), "bc");
         assert_eq!(
             [0, 1, 2].map(|position| reached(Trigger::Update { position, width: 3 })),

@@ -54,7 +54,8 @@ pub(super) async fn charsets(connection: &mut Connection) -> Result<Charsets> {
     Ok(rows.iter().filter_map(|row| Some((text(row, 0).parse().ok()?, text(row, 1).to_owned()))).collect())
 }
 
-/// The columns that a table has now, or none if it does not exist. They have no key positions.
+/// Returns the columns that a table has now, or none if the table does not exist. The columns' key positions are not
+/// filled in.
 pub(super) async fn columns(connection: &mut Connection, database: &str, table: &str) -> Result<Vec<Column>> {
     let filter = format!("TABLE_SCHEMA = {} AND TABLE_NAME = {}", literal(database), literal(table));
     let is_mariadb = connection.is_mariadb;
@@ -65,6 +66,7 @@ pub(super) async fn columns(connection: &mut Connection, database: &str, table: 
             "{database}.{table} is system-versioned, which is not supported; add it to table.exclude.list"
         )));
     }
+
     let sql = format!(
         "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, IS_NULLABLE, COLUMN_DEFAULT, EXTRA, NUMERIC_PRECISION, NUMERIC_SCALE, DATETIME_PRECISION \
          FROM information_schema.COLUMNS WHERE {filter} ORDER BY ORDINAL_POSITION"
@@ -82,6 +84,7 @@ pub(super) async fn columns(connection: &mut Connection, database: &str, table: 
             false => (!text(row, 5).contains("DEFAULT_GENERATED")).then_some(default),
         }),
     };
+
     let mut columns: Vec<_> = connection.query(&sql).await?.iter().map(column).collect();
     for column in &mut columns {
         restore_labels(connection, &format!("{}.{}", quote(database), quote(table)), column).await?;
@@ -89,7 +92,8 @@ pub(super) async fn columns(connection: &mut Connection, database: &str, table: 
     Ok(columns)
 }
 
-/// Has MySQL convert the numbers of a column's labels. Returns no rows on MySQL 5.7, which has no recursive queries.
+/// Has MySQL convert the numbers of an ENUM or SET column's labels to their exact text. Returns no rows on MySQL 5.7,
+/// which has no recursive queries.
 async fn converted_labels(
     connection: &mut Connection,
     table: &str,
@@ -110,8 +114,9 @@ async fn converted_labels(
     }
 }
 
-/// The catalog shows invalid bytes and characters outside the Basic Multilingual Plane as `?`, and MySQL's omits an incomplete last
-/// character. This has the server convert the number of each label that may be affected.
+/// Replaces the labels of an ENUM or SET column by their exact text. The catalog shows invalid bytes and characters
+/// outside the Basic Multilingual Plane as `?`, and MySQL's catalog omits an incomplete last character. So the server
+/// is asked to convert the number of each label that may be affected.
 async fn restore_labels(connection: &mut Connection, table: &str, column: &mut Column) -> Result<()> {
     let (name, is_set) = (quote(&column.name), matches!(column.kind, Type::Set(_)));
     let (Type::Enum(labels) | Type::Set(labels)) = &mut column.kind else { return Ok(()) };
@@ -120,6 +125,7 @@ async fn restore_labels(connection: &mut Connection, table: &str, column: &mut C
         false => converted_labels(connection, table, &name, is_set, labels.len()).await?,
     }
     .into_iter();
+
     for (index, label) in labels.iter_mut().enumerate() {
         let number = if is_set { 1_u64 << (index % 64) } else { index as u64 + 1 };
         let row = match converted.next() {
@@ -134,6 +140,7 @@ async fn restore_labels(connection: &mut Connection, table: &str, column: &mut C
                 .await?
                 .pop(),
         };
+
         let is_hidden = |letter| letter == char::REPLACEMENT_CHARACTER || letter > '\u{ffff}';
         let agrees = |exact: &String| {
             exact == label || exact.contains(is_hidden) && exact.replace(is_hidden, "?").starts_with(&**label)
@@ -143,7 +150,8 @@ async fn restore_labels(connection: &mut Connection, table: &str, column: &mut C
                 "the server does not reveal the label '{label}' of {table}.{name} until a row has it"
             ))
         })?;
-        // A default is shown in the same way.
+
+        // The catalog garbles a default in the same way as a label, so a default that may be inexact is dropped.
         column.default.take_if(|default| (default.contains('?') || default == label) && exact != *label);
         *label = exact;
     }
@@ -165,7 +173,8 @@ pub(super) async fn lock_definition(
     }
 }
 
-/// Sets the key positions. Like the binlog, it takes the first unique key of NOT NULL columns if there is no primary key.
+/// Sets the columns' key positions. As in the binlog, the first unique key of NOT NULL columns stands in if there is
+/// no primary key.
 pub(super) async fn add_key(
     connection: &mut Connection,
     database: &str,
@@ -179,8 +188,10 @@ pub(super) async fn add_key(
         }
         parts => parts?,
     };
+
     let first: Vec<_> = parts.iter().take_while(|part| text(part, 2) == text(&parts[0], 2)).collect();
-    let is_whole = |part: &&TextRow| {
+    // By index, SHOW KEYS has Non_unique (1), Key_name (2), Column_name (4), Sub_part (7), Null (9) and Index_type (10).
+    let is_unique_whole_column = |part: &&TextRow| {
         text(part, 1) == "0"
             && text(part, 7).is_empty()
             && text(part, 9).is_empty()
@@ -188,10 +199,9 @@ pub(super) async fn add_key(
     };
     let is_hash = |part: &&TextRow| connection.is_mariadb && text(part, 10) == "HASH";
     let is_known = |part: &&TextRow| columns.iter().any(|column| column.name == text(part, 4));
-    if first
-        .iter()
-        .all(|part| is_known(part) && (text(part, 2) == "PRIMARY" || is_whole(part) && !is_hash(part)))
-    {
+    if first.iter().all(|part| {
+        is_known(part) && (text(part, 2) == "PRIMARY" || is_unique_whole_column(part) && !is_hash(part))
+    }) {
         for column in columns {
             column.key = first.iter().position(|part| text(part, 4) == column.name).map(|place| place as i32);
         }
@@ -209,15 +219,17 @@ pub(super) async fn definition(
     let select =
         |columns: &str, view: &str| format!("SELECT {columns} FROM information_schema.{view} WHERE {filter}");
     let mut current = columns(connection, database, table).await?;
+
     let parts = select("INDEX_NAME, COLUMN_NAME, SUB_PART", "STATISTICS")
         + " AND NON_UNIQUE = 0 ORDER BY INDEX_NAME, SEQ_IN_INDEX";
     let parts = connection.query(&parts).await?;
-    let keys = parts.chunk_by(|one, next| text(one, 0) == text(next, 0)).map(|parts| UniqueKey {
+    let keys = parts.chunk_by(|part, next| text(part, 0) == text(next, 0)).map(|parts| UniqueKey {
         name: text(&parts[0], 0).to_owned(),
         columns: parts.iter().filter_map(|part| part.get(1).cloned()?).collect(),
         is_partial: parts.iter().any(|part| text(part, 1).is_empty() || !text(part, 2).is_empty()),
     });
     let (primary, unique_keys): (Vec<_>, _) = keys.partition(|key| key.name == "PRIMARY");
+
     let charsets = connection
         .query(&(select("CHARACTER_SET_NAME, DATA_TYPE", "COLUMNS") + " ORDER BY ORDINAL_POSITION"))
         .await?;
@@ -225,6 +237,7 @@ pub(super) async fn definition(
     if collation.first().is_some_and(|row| text(row, 1) == "SEQUENCE") {
         current.clear();
     }
+
     let column = |(column, row): (Column, &TextRow)| ColumnDefinition {
         key: primary
             .iter()
@@ -252,6 +265,7 @@ pub(super) async fn definition(
     }))
 }
 
+/// Returns the type of a column, from its row of the query in [`columns`].
 fn kind(row: &TextRow) -> Type {
     let (declared, number) = (text(row, 2), |index| text(row, index).parse().unwrap_or(0));
     let integer = |bytes| Type::Integer { bytes, unsigned: declared.contains("unsigned") };

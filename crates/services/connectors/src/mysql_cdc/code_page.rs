@@ -1,4 +1,5 @@
-//! The server's own tables for legacy character sets. They differ from those of the web, and the binlog must read like `SELECT`.
+//! The server's own conversion tables for legacy character sets. These differ from the tables of the web, and text
+//! from the binlog must read the same as from `SELECT`.
 
 use std::collections::HashMap;
 
@@ -10,6 +11,7 @@ use super::connection::{Connection, text};
 pub(super) struct CodePage(HashMap<u32, char>);
 
 impl CodePage {
+    /// Has the server convert every possible code of a character set.
     pub(super) async fn read(connection: &mut Connection, charset: &str) -> Result<Self> {
         assert!(Self::is_needed(charset), "the name goes into a query");
         let digits = (0..16).map(|digit| format!("SELECT {digit} d")).collect::<Vec<_>>().join(" UNION ALL ");
@@ -23,10 +25,11 @@ impl CodePage {
         let sql = format!(
             "SELECT n, CONVERT({character} USING utf8mb4) FROM ({codes}) codes WHERE CHAR_LENGTH({character}) = 1 AND LENGTH({character}) = LENGTH(CHAR(n))"
         );
+
         let rows = connection.query(&sql).await?;
         let entries =
             rows.iter().filter_map(|row| Some((text(row, 0).parse().ok()?, text(row, 1).parse().ok()?)));
-        // The server has a question mark for what it cannot convert.
+        // The server returns a question mark for a code that it cannot convert.
         Ok(Self(entries.filter(|(code, character)| *character != '?' || *code == u32::from(b'?')).collect()))
     }
 

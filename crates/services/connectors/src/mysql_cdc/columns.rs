@@ -26,13 +26,13 @@ pub(super) struct Modes {
     pub(super) invalid_dates: InvalidDates,
 }
 
-/// `database.zeroDateTimeBehavior`.
+/// The setting `database.zeroDateTimeBehavior`: what to do with a date such as `0000-00-00`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InvalidDates {
     Refused,
-    /// By null, or by the epoch in a NOT NULL column.
+    /// An invalid date is replaced by null, or by the epoch in a NOT NULL column.
     Replaced,
-    /// The setting is absent: the table replaces them, and counts that as lossy.
+    /// The setting is absent: an invalid date is replaced, and that counts as a lossy conversion.
     Lossy,
 }
 
@@ -49,25 +49,25 @@ pub(super) enum Type {
         scale: u8,
     },
     Bit(u8),
-    /// With the name of the character set in which its bytes arrive.
+    /// Text, with the name of the character set in which its bytes arrive.
     Text(String),
-    /// With the length of a fixed-length column, or 0.
+    /// Bytes, with the length of a fixed-length column, or else 0.
     Binary(usize),
     Enum(Vec<String>),
     Set(Vec<String>),
     Year,
     Date,
     Time,
-    /// With the number of fractional digits.
+    /// A DATETIME, with its number of fractional digits.
     DateTime(u8),
     Timestamp,
     Json,
     Point,
     Geometry,
     Vector,
-    /// A MariaDB type.
+    /// MariaDB's UUID.
     Uuid,
-    /// A MariaDB type, with its length in bytes.
+    /// MariaDB's INET4 or INET6, with its length in bytes.
     Inet(usize),
 }
 
@@ -76,11 +76,11 @@ pub(super) struct Column {
     pub(super) name: String,
     pub(super) kind: Type,
     pub(super) required: bool,
-    /// Its position in the primary key.
+    /// The column's position in the primary key.
     pub(super) key: Option<i32>,
-    /// Its default, if that is a constant.
+    /// The column's default, if that is a constant.
     pub(super) default: Option<String>,
-    /// Whether its default is the current time.
+    /// Whether the column's default is the current time.
     pub(super) has_computed_time: bool,
 }
 
@@ -96,7 +96,7 @@ pub(super) enum Cell<'a> {
     Decimal(String),
     /// Microseconds since the epoch or since midnight.
     Micros(i64),
-    /// Such as `0000-00-00`.
+    /// A date that does not exist, such as `0000-00-00`.
     InvalidDate,
 }
 
@@ -296,7 +296,7 @@ impl Column {
     }
 }
 
-/// The binlog omits the zeros at the end of a fixed-length value.
+/// Pads a value with zeros to `length`, because the binlog omits the zeros at the end of a fixed-length value.
 fn padded(bytes: &[u8], length: usize) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     bytes.resize(bytes.len().max(length), 0);
@@ -312,7 +312,7 @@ fn decimal(digits: &str, scale: u8, modes: Modes) -> Option<Value> {
     })
 }
 
-/// The server stores an SRID and well-known binary in little-endian order.
+/// Converts a spatial value, which the server stores as an SRID and well-known binary, in little-endian order.
 fn geometry(bytes: &[u8], is_point: bool) -> Option<Struct> {
     let mut input = Cursor(bytes);
     let srid = Value::from(Some(input.little(4)? as i32).filter(|srid| *srid != 0));
@@ -340,6 +340,7 @@ pub(super) fn decode<'a>(charset: &str, bytes: &'a [u8]) -> Result<Cow<'a, str>>
         "macroman" => Some("macintosh"),
         other => Some(other),
     };
+
     let text = match label {
         None => std::str::from_utf8(bytes).ok().map(Cow::from),
         Some("utf32") => bytes

@@ -120,11 +120,11 @@ pub(super) struct Settings {
     /// The include and exclude lists as text, to notice when they change.
     pub(super) filters: String,
     pub(super) snapshot: SnapshotMode,
-    /// `snapshot.mode=never`.
+    /// Whether streaming starts at the oldest binlog file: `snapshot.mode=never`.
     pub(super) starts_at_oldest: bool,
     /// Whether the connector starts over when the binlog no longer has its position.
     pub(super) tolerates_gap: bool,
-    /// `None` if the snapshot takes no lock.
+    /// How long a snapshot waits for its lock, or `None` if it takes no lock.
     pub(super) lock_timeout: Option<Duration>,
     pub(super) gtid_filter: GtidFilter,
     pub(super) keeps_lock: bool,
@@ -134,7 +134,7 @@ pub(super) struct Settings {
     pub(super) batch: usize,
     pub(super) poll_interval: Duration,
     pub(super) partition: Arc<OffsetMap>,
-    /// `source.connector`.
+    /// The connector's name in the envelope's `source.connector`: `mysql` or `mariadb`.
     pub(super) label: &'static str,
     /// The schema of the envelope's `source`.
     pub(super) source: SchemaRef,
@@ -147,6 +147,7 @@ impl Settings {
         if config.boolean("include.query") && selection.hides_columns() {
             return Err(Error::config("include.query would expose the values of masked or excluded columns"));
         }
+
         let mut stores = tls::renamed(
             config,
             &[
@@ -156,6 +157,7 @@ impl Settings {
                 ("ssl.keystore.password", "database.ssl.keystore.password"),
             ],
         );
+
         let source = [
             ("table", Schema::string().optional()),
             ("server_id", Schema::int64()),
@@ -167,6 +169,7 @@ impl Settings {
             ("query", Schema::string().optional()),
         ];
         let source = Schema::structure(envelope::common_source_fields().into_iter().chain(source));
+
         Ok(Self {
             host: config.string("database.hostname").to_owned(),
             port: config.int("database.port") as u16,
@@ -245,7 +248,10 @@ impl Settings {
     /// Whether the database can have captured tables.
     pub(super) fn tracks_database(&self, database: &str) -> bool {
         self.takes_database(database)
-            || self.selection.signal_table().is_some_and(|(own, _)| own.eq_ignore_ascii_case(database))
+            || self
+                .selection
+                .signal_table()
+                .is_some_and(|(signal_database, _)| signal_database.eq_ignore_ascii_case(database))
     }
 
     pub(super) fn takes_table(&self, database: &str, table: &str) -> bool {

@@ -1,6 +1,7 @@
 //! A MySQL connection for text queries and the binlog.
 //!
-//! The driver of the JDBC connectors has a binlog reader, but enabling it would add the legacy formats to the broker's zstd decoder.
+//! The driver of the JDBC connectors has a binlog reader, but enabling that reader would add the legacy formats to the
+//! broker's zstd decoder.
 
 use std::time::Duration;
 
@@ -80,6 +81,7 @@ pub(super) fn has_code(error: &Error, codes: &[u16]) -> bool {
     codes.iter().any(|code| error.to_string().ends_with(&format!("(error {code})")))
 }
 
+/// Whether a packet is the EOF packet that ends a list of columns or rows.
 fn is_end(packet: &[u8]) -> bool {
     packet.first() == Some(&0xfe) && packet.len() < 9
 }
@@ -104,6 +106,7 @@ impl Connection {
             connection.query(session).await?;
             Ok(connection)
         };
+
         let opened = timeout(settings.connect_timeout, Box::pin(open)).await;
         let opened = opened.unwrap_or_else(|_| Err(Error::retriable("timed out")));
         opened.map_err(|error| {
@@ -111,11 +114,13 @@ impl Connection {
         })
     }
 
+    /// Reads the server's greeting, starts TLS if it is wanted, and authenticates.
     async fn log_in(mut self, settings: &Settings) -> Result<Self> {
         let greeting = self.receive().await?;
         let Greeting { version, offered, mut nonce, mut plugin } =
             Greeting::read(&greeting).ok_or_else(malformed)?;
         self.is_mariadb = version.contains("MariaDB");
+
         let trust = settings
             .tls
             .as_ref()
@@ -128,6 +133,8 @@ impl Connection {
         wanted.set(Capability::CLIENT_SSL, trust.is_some());
         let mut response =
             [&wanted.bits().to_le_bytes()[..], &(1_u32 << 30).to_le_bytes(), &[UTF8MB4], &[0; 23]].concat();
+
+        // The request for TLS is the first part of the handshake response, which is then sent again in full.
         if let Some(trust) = trust {
             if !offered.contains(Capability::CLIENT_SSL) {
                 return Err(Error::fatal("database.ssl.mode requires TLS, which the server does not offer"));
@@ -137,6 +144,7 @@ impl Connection {
             self.received.clear();
             self.socket = tls::handshake(self.socket, &settings.host, trust.clone()).await?;
         }
+
         let password = settings.password.as_bytes();
         if scramble(&plugin, &nonce, password).is_err() {
             plugin = "mysql_native_password".to_owned();
@@ -146,6 +154,7 @@ impl Connection {
             [settings.user.as_bytes(), &[0, proof.len() as u8], &proof, plugin.as_bytes(), &[0]].concat(),
         );
         self.send(&response).await?;
+
         loop {
             match &*self.receive().await? {
                 [0, ..] => return Ok(self),
@@ -155,7 +164,9 @@ impl Connection {
                     nonce = switch.take(20).unwrap_or_default().to_vec();
                     self.send(&scramble(&plugin, &nonce, password)?).await?;
                 }
-                // caching_sha2_password: the server has the password in its cache, or needs it.
+                // With caching_sha2_password, 1, 3 says that the server has the password in its cache, and 1, 4 that
+                // it needs the password. Without TLS, the client asks for the server's public key to encrypt the
+                // password.
                 [1, 3] => {}
                 [1, 4] if trust.is_some() => self.send(&[password, &[0]].concat()).await?,
                 [1, 4] => self.send(&[2]).await?,
@@ -199,6 +210,7 @@ impl Connection {
                 }
                 payload = std::mem::take(&mut self.parts);
             }
+
             return if payload.first() == Some(&0xff) {
                 Err(server_error(&payload))
             } else {
@@ -208,7 +220,7 @@ impl Connection {
         Ok(None)
     }
 
-    /// Waits for more bytes. It is cancellation safe.
+    /// Waits for more bytes from the server. This method is cancellation safe.
     pub(super) async fn fill(&mut self) -> Result<()> {
         if self.received.capacity() - self.received.len() < READ_BYTES / 8 {
             self.received.reserve(READ_BYTES);
@@ -276,19 +288,16 @@ impl Connection {
         wants_statements: bool,
     ) -> Result<()> {
         self.sequence = 0;
-        self.send(
-            &[
-                &[COM_BINLOG_DUMP][..],
-                &offset.to_le_bytes(),
-                // BINLOG_DUMP_NON_BLOCK, and MariaDB's BINLOG_SEND_ANNOTATE_ROWS_EVENT
-                &(u16::from(server_id == 0) | u16::from(wants_statements && self.is_mariadb) << 1)
-                    .to_le_bytes(),
-                &server_id.to_le_bytes(),
-                file.as_bytes(),
-            ]
-            .concat(),
-        )
-        .await
+        // The flags are BINLOG_DUMP_NON_BLOCK, and MariaDB's BINLOG_SEND_ANNOTATE_ROWS_EVENT.
+        let flags = u16::from(server_id == 0) | u16::from(wants_statements && self.is_mariadb) << 1;
+        let command = [
+            &[COM_BINLOG_DUMP][..],
+            &offset.to_le_bytes(),
+            &flags.to_le_bytes(),
+            &server_id.to_le_bytes(),
+            file.as_bytes(),
+        ];
+        self.send(&command.concat()).await
     }
 }
 
@@ -304,11 +313,17 @@ impl Greeting {
         let mut input = Cursor(packet);
         input.byte().filter(|protocol| *protocol == 10)?;
         let version = String::from_utf8_lossy(input.terminated()).into_owned();
-        let (_connection_id, first, _filler, low) =
-            (input.take(4)?, input.take(8)?, input.byte()?, input.little(2)?);
-        let (_charset_and_status, high, nonce_length, _reserved) =
-            (input.take(3)?, input.little(2)?, input.byte()?, input.take(10)?);
+        let _connection_id = input.take(4)?;
+        let first = input.take(8)?;
+        let _filler = input.byte()?;
+        let low = input.little(2)?;
+        let _charset_and_status = input.take(3)?;
+        let high = input.little(2)?;
+        let nonce_length = input.byte()?;
+        let _reserved = input.take(10)?;
         let second = input.take(usize::from(nonce_length).saturating_sub(8).max(13))?;
+
+        // The nonce and the capability flags each arrive in two parts.
         Some(Self {
             version,
             offered: Capability::from_bits_truncate((high << 16 | low) as u32),

@@ -1,4 +1,5 @@
-//! Applies DDL statements to table definitions. A statement that does not parse completely makes every table that it may name unknown.
+//! Applies DDL statements to table definitions. If a statement does not parse completely, the definition of every
+//! table that it may name becomes unknown.
 
 mod alter;
 mod column_parser;
@@ -40,11 +41,11 @@ enum Change {
 
 #[derive(Clone)]
 struct NewColumn {
-    /// It has no character set if it takes the table's.
+    /// The column's definition, which has no character set if the column takes the table's.
     definition: ColumnDefinition,
     is_primary: bool,
     is_unique: bool,
-    /// Whether adding it gives the existing rows a value other than null.
+    /// Whether adding the column gives the existing rows a value other than null.
     fills_rows: bool,
     placement: Option<Placement>,
 }
@@ -57,22 +58,24 @@ enum Placement {
 
 /// A statement that may change table definitions.
 pub(super) struct SchemaChange {
+    /// The parsed statement, or `None` if it did not parse or may be inexact.
     ddl: Option<Ddl>,
     /// The words of the statement and its default database, in lower case.
     words: HashSet<String>,
     /// Whether some text could not be decoded, and so may be any name that is not ASCII.
     is_garbled: bool,
+    /// Whether the server may have generated the statement. See [`may_be_generated`].
     may_be_generated: bool,
-    /// Whether it takes away or brings the rows of a partition or a tablespace.
+    /// Whether the statement removes or adds the rows of a partition or a tablespace.
     moves_rows: bool,
-    /// The tables that it may create, if it did not parse.
+    /// The tables that the statement may create, if it did not parse.
     candidates: Vec<TableName>,
     /// The default character set of a new database.
     server_charset: Option<String>,
 }
 
 impl SchemaChange {
-    /// `database` is the session's default.
+    /// Parses a statement. `database` is the session's default database.
     pub(super) fn parse(sql: &str, database: &str, dialect: Dialect, server_charset: Option<&str>) -> Self {
         let all: Vec<_> = tokens(sql, dialect).collect();
         let words: HashSet<_> =
@@ -80,14 +83,17 @@ impl SchemaChange {
         let is_garbled = words.iter().any(|word| word.contains(char::REPLACEMENT_CHARACTER));
         let ddl = parser::parse(Tokens(&all), database, dialect)
             .filter(|ddl| !is_garbled && !may_have_inexact_labels(ddl, sql, dialect));
+
         let before_names =
             (0..all.len()).filter(|index| ddl.is_none() && all[*index].is("TABLE|EXISTS|RENAME|TO|AS"));
         let candidates =
             before_names.filter_map(|index| Tokens(&all[index + 1..]).table_name(database)).collect();
+
         let moves_rows =
             ["DROP|TRUNCATE|EXCHANGE|CONVERT|IMPORT PARTITION", "CONVERT TABLE", "IMPORT TABLESPACE"]
                 .iter()
                 .any(|clause| Tokens(&all).skip_past(clause).is_some());
+
         Self {
             ddl,
             moves_rows,
@@ -203,25 +209,28 @@ impl SchemaChange {
 
     /// Whether the statement may create, drop or change a table. With `has_primary_key`, other keys do not count.
     pub(super) fn may_change(&self, table: &TableName, has_primary_key: bool) -> bool {
-        let is_it = |name: &TableName| is_same_table(name, table);
+        let is_this_table = |name: &TableName| is_same_table(name, table);
         match &self.ddl {
             None => self.mentions(&table.0) && self.mentions(&table.1),
             Some(Ddl::CreateDatabase { name, if_absent: false, .. } | Ddl::DropDatabase(name)) => {
                 is_same(name, &table.0)
             }
             Some(Ddl::CreateDatabase { .. } | Ddl::AlterDatabase { .. }) => false,
-            Some(Ddl::CreateTable { name, if_absent, .. }) => is_it(name) && !if_absent,
-            Some(Ddl::RenameTables(pairs)) => pairs.iter().any(|(from, to)| is_it(from) || is_it(to)),
-            Some(Ddl::DropTables(names)) => names.iter().any(is_it),
+            Some(Ddl::CreateTable { name, if_absent, .. }) => is_this_table(name) && !if_absent,
+            Some(Ddl::RenameTables(pairs)) => {
+                pairs.iter().any(|(from, to)| is_this_table(from) || is_this_table(to))
+            }
+            Some(Ddl::DropTables(names)) => names.iter().any(is_this_table),
             Some(Ddl::AlterTable { name, changes }) => changes.iter().any(|change| match change {
-                Change::RenameTable(to) if is_it(to) => true,
+                Change::RenameTable(to) if is_this_table(to) => true,
                 Change::AddUniqueKey(_) | Change::RenameKey { .. } if has_primary_key => false,
                 Change::DropKey(key) if has_primary_key && !is_same(key, "PRIMARY") => false,
-                _ => is_it(name),
+                _ => is_this_table(name),
             }),
         }
     }
 
+    /// Applies the statement to table definitions.
     pub(super) fn apply(&self, definitions: &mut Definitions) {
         let Some(ddl) = &self.ddl else {
             for (name, table) in &mut definitions.tables {
@@ -231,6 +240,7 @@ impl SchemaChange {
             definitions.tables.extend(self.candidates.iter().map(|name| (name.clone(), None)));
             return;
         };
+
         match ddl {
             // IF NOT EXISTS is logged even if it has no effect.
             Ddl::CreateDatabase { name, if_absent: true, .. } if definitions.charsets.contains_key(name) => {}
@@ -280,7 +290,11 @@ impl SchemaChange {
                     put(definitions, to, table);
                 }
             }
-            Ddl::DropTables(names) => names.iter().for_each(|name| drop(take(definitions, name))),
+            Ddl::DropTables(names) => {
+                for name in names {
+                    take(definitions, name);
+                }
+            }
         }
     }
 }
@@ -290,7 +304,8 @@ pub(super) fn may_be_generated(sql: &[u8]) -> bool {
     sql.starts_with(b"CREATE ") && sql.windows(6).any(|text| text == b" (\n  `" || text == b" (\n  \"")
 }
 
-/// A generated statement has `?` for characters outside the Basic Multilingual Plane, and backslash escapes in any `sql_mode`.
+/// Whether a CREATE TABLE may show its labels inexactly. A statement that the server has generated has `?` for
+/// characters outside the Basic Multilingual Plane, and has backslash escapes in any `sql_mode`.
 fn may_have_inexact_labels(ddl: &Ddl, sql: &str, dialect: Dialect) -> bool {
     let Ddl::CreateTable { changes, .. } = ddl else { return false };
     let is_inexact = |column: &ColumnDefinition| {
@@ -306,7 +321,8 @@ fn may_have_inexact_labels(ddl: &Ddl, sql: &str, dialect: Dialect) -> bool {
         )
 }
 
-/// MySQL's generated statement ends a label before an incomplete character, which a conversion of the copied table may have left.
+/// Whether a label of a table may have been cut short. MySQL's generated statement ends a label before an incomplete
+/// character, which a conversion of the copied table may have left.
 fn may_have_cut_labels(table: &TableDefinition, definitions: &Definitions) -> bool {
     let known = definitions
         .tables
@@ -329,7 +345,8 @@ fn default_charset(changes: &[Change]) -> Option<&String> {
         .find_map(|change| if let Change::DefaultCharset(charset) = change { Some(charset) } else { None })
 }
 
-/// Removes a table. Those whose names differ only in letter case become unknown, because some servers treat them as the same table.
+/// Removes a table and returns its definition. Tables whose names differ from it only in letter case become unknown,
+/// because some servers treat them as the same table.
 fn take(definitions: &mut Definitions, name: &TableName) -> Option<Arc<TableDefinition>> {
     let table = definitions.tables.remove(name);
     for (other, definition) in &mut definitions.tables {
@@ -343,10 +360,11 @@ fn put(definitions: &mut Definitions, name: &TableName, table: Option<Arc<TableD
     definitions.tables.insert(name.clone(), table);
 }
 
-fn is_same_table(one: &TableName, other: &TableName) -> bool {
-    is_same(&one.1, &other.1) && is_same(&one.0, &other.0)
+fn is_same_table(left: &TableName, right: &TableName) -> bool {
+    is_same(&left.1, &right.1) && is_same(&left.0, &right.0)
 }
 
-fn is_same(one: &str, other: &str) -> bool {
-    one.chars().flat_map(char::to_lowercase).eq(other.chars().flat_map(char::to_lowercase))
+/// Whether two names are equal, ignoring letter case.
+fn is_same(left: &str, right: &str) -> bool {
+    left.chars().flat_map(char::to_lowercase).eq(right.chars().flat_map(char::to_lowercase))
 }

@@ -20,6 +20,7 @@ pub fn mysql_binlog(is_mariadb: bool, query: &[u8], table_map: &[u8], rows: &[u8
         [(8, "latin1"), (35, "ucs2"), (45, "utf8mb4"), (63, "binary")]
             .map(|(id, name)| (id, name.to_owned())),
     );
+
     let mut definitions = Definitions::default();
     let mut raw = Event::read(&[&[0; 19], query].concat().into())?;
     for kind in [
@@ -37,6 +38,7 @@ pub fn mysql_binlog(is_mariadb: bool, query: &[u8], table_map: &[u8], rows: &[u8
             query.parse().1.inspect(|change| change.apply(&mut definitions));
         }
     }
+
     let map = TableMap::read(table_map)?;
     let known = definitions.tables.into_values().flatten().next().unwrap_or_default();
     map.fits(&known, &charsets, is_mariadb);
@@ -48,6 +50,7 @@ pub fn mysql_binlog(is_mariadb: bool, query: &[u8], table_map: &[u8], rows: &[u8
         binary: None,
         invalid_dates: super::columns::InvalidDates::Replaced,
     };
+
     let (mut rows, mut count) = (Cursor(rows), 0);
     // A row without columns consumes no input.
     while !rows.0.is_empty() && !encodings.is_empty() {

@@ -42,7 +42,8 @@ impl Gtid {
     }
 }
 
-/// A tagged id is a message with a header of three integers, and fields that each follow their number.
+/// Reads MySQL's tagged GTID. The event is a message with a header of three integers, and then fields that each follow
+/// their field number.
 fn tagged(mut body: Cursor<'_>) -> Option<Gtid> {
     let mut integer = || match body.0.first()?.trailing_ones() as usize {
         8 => body.byte().and(body.little(8)),
@@ -102,8 +103,9 @@ impl GtidSet {
         let intervals = self.intervals.entry(source.to_owned()).or_default();
         let from = intervals.partition_point(|(_, end)| end.saturating_add(1) < first);
         let to = intervals.partition_point(|(start, _)| *start <= last.saturating_add(1));
-        let merged =
-            intervals.drain(from..to).fold((first, last), |all, one| (all.0.min(one.0), all.1.max(one.1)));
+        let merged = intervals
+            .drain(from..to)
+            .fold((first, last), |union, interval| (union.0.min(interval.0), union.1.max(interval.1)));
         intervals.insert(from, merged);
     }
 
@@ -131,26 +133,26 @@ impl GtidSet {
             && self.domains.get(domain).is_some_and(|last| last.0 == own_id && last.1 >= *sequence)
     }
 
-    /// Whether it has every transaction of `other`.
+    /// Whether this set has every transaction of `other`.
     pub(super) fn covers(&self, other: &Self) -> bool {
         other
             .intervals
             .iter()
             .all(|(source, all)| all.iter().all(|(first, last)| self.has(source, *first, *last)))
             && other.domains.iter().all(|(domain, last)| {
-                self.domains.get(domain).is_some_and(|own| own == last || own.1 > last.1)
+                self.domains.get(domain).is_some_and(|ours| ours == last || ours.1 > last.1)
             })
     }
 
-    /// Whether it ends with the same transaction as `other` for each source that `other` has.
+    /// Whether this set ends with the same transaction as `other`, for each source that `other` has.
     pub(super) fn ends_like(&self, other: &Self) -> bool {
         let end = |set: &Self, source: &str| Some(set.intervals.get(source)?.last()?.1);
         other.intervals.keys().all(|source| end(self, source) == end(other, source))
             && other.domains.iter().all(|(domain, last)| self.domains.get(domain) == Some(last))
     }
 
-    /// Whether it has a transaction that a binlog lists after those of `earlier`. MariaDB's sequence numbers need not
-    /// increase, so there the order in the binlog decides.
+    /// Whether this set has `gtid`, which a binlog lists after the transactions of `earlier`. MariaDB's sequence
+    /// numbers need not increase, so there the order in the binlog decides.
     pub(super) fn contains(&self, gtid: &Gtid, earlier: &Self) -> bool {
         match gtid {
             Gtid::MySql { source, number } => self.has(source, *number, *number),

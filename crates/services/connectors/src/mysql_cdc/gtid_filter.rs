@@ -28,7 +28,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
 pub(super) struct GtidFilter {
     patterns: std::sync::Arc<[Regex]>,
     includes: bool,
-    /// Whether each source so far is skipped.
+    /// A cache of whether each source seen so far is skipped.
     seen: HashMap<String, bool>,
 }
 
@@ -41,6 +41,7 @@ impl GtidFilter {
                 (list, []) => (list, true),
                 _ => return Err(Error::config("set either gtid.source.includes or gtid.source.excludes")),
             };
+
         // A whole GTID of MariaDB stands for its source.
         let pattern = |text: &String| match text.split('-').map(str::parse::<u64>).collect::<Vec<_>>()[..] {
             [Ok(domain), Ok(server), Ok(_)] => whole(&format!("{domain}-{server}")),
@@ -53,12 +54,14 @@ impl GtidFilter {
         })
     }
 
+    /// Whether the row changes of the transaction with this GTID are skipped.
     pub(super) fn skips(&mut self, gtid: Option<&Gtid>) -> bool {
         let (source, separator) = match gtid.filter(|_| !self.patterns.is_empty()) {
             None => return false,
             Some(Gtid::MySql { source, .. }) => (source.clone(), ':'),
             Some(Gtid::MariaDb { domain, server, .. }) => (format!("{domain}-{server}"), '-'),
         };
+
         *self.seen.entry(source).or_insert_with_key(|source| {
             let first = source.split(separator).next().unwrap_or_default();
             let is_skipped =

@@ -9,7 +9,7 @@ use super::cursor::Cursor;
 use super::row_values;
 use super::table_map::code;
 
-/// The server allows 100 levels.
+/// The limit for nesting, which bounds the recursion. The server itself allows 100 levels.
 const DEPTH_MAX: usize = 150;
 
 pub(super) fn to_text(bytes: &[u8]) -> Option<String> {
@@ -38,12 +38,14 @@ fn write_value(text: &mut String, kind: u8, bytes: &[u8], depth: usize) -> Optio
     .ok()
 }
 
-/// A count and a size, an entry for each key, an entry for each value, and then what the entries point to.
+/// Writes an object or an array. The binary form has a count and a size, an entry for each key, an entry for each
+/// value, and then the data that the entries point to.
 fn write_container(text: &mut String, kind: u8, bytes: &[u8], depth: usize) -> Option<()> {
     let (is_object, width) = (kind < 2, if kind.is_multiple_of(2) { 2 } else { 4 });
     let mut values = Cursor(bytes);
     let (count, _size) = (values.little(width)? as usize, values.little(width)?);
     let mut keys = Cursor(values.take(if is_object { count * (width + 2) } else { 0 })?);
+
     text.push(if is_object { '{' } else { '[' });
     for index in 0..count {
         text.push_str(if index > 0 { "," } else { "" });
@@ -52,6 +54,7 @@ fn write_container(text: &mut String, kind: u8, bytes: &[u8], depth: usize) -> O
             write_string(text, bytes.get(offset..offset + length)?)?;
             text.push(':');
         }
+
         let (kind, entry) = (values.byte()?, values.take(width)?);
         let is_inline = matches!(kind, 4..=6) || width == 4 && matches!(kind, 7 | 8);
         let value = if is_inline {
@@ -82,7 +85,7 @@ fn write_string(text: &mut String, bytes: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// A value of an SQL type, written as the server does.
+/// Writes a value of an SQL type that JSON lacks, in the same form as the server.
 fn write_opaque(text: &mut String, kind: u8, bytes: &[u8]) -> Option<()> {
     let mut input = Cursor(bytes);
     if kind == code::DECIMAL {
@@ -92,6 +95,7 @@ fn write_opaque(text: &mut String, kind: u8, bytes: &[u8]) -> Option<()> {
     if !matches!(kind, code::DATE | code::OLD_TIME | code::OLD_DATETIME | code::OLD_TIMESTAMP) {
         return write!(text, "\"base64:type{kind}:{}\"", BASE64.encode(bytes)).ok();
     }
+
     let number = input.little(8)? as i64;
     let (whole, fraction) = (number.unsigned_abs() >> 24, number.unsigned_abs() & 0xff_ffff);
     let date = format!("{:04}-{:02}-{:02}", (whole >> 22) / 13, (whole >> 22) % 13, whole >> 17 & 31);

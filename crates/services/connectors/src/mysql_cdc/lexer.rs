@@ -36,7 +36,7 @@ pub(super) struct Token {
 }
 
 impl Token {
-    /// Whether it is one of these keywords or symbols, which `|` separates.
+    /// Whether the token is one of these keywords or symbols, which `|` separates.
     pub(super) fn is(&self, alternatives: &str) -> bool {
         matches!(self.kind, TokenKind::Word | TokenKind::Symbol)
             && alternatives.split('|').any(|word| self.text.eq_ignore_ascii_case(word))
@@ -92,7 +92,7 @@ fn token_at(text: &str, first: char, dialect: Dialect) -> (Token, &str) {
     (Token { text: text[..length].to_owned(), kind }, &text[length..])
 }
 
-/// Reads up to the closing quote. Without one, the token is a symbol that no grammar accepts.
+/// Reads a token up to its closing quote. Without a closing quote, the token is a symbol that no grammar accepts.
 fn quoted(text: &str, quote: char, kind: TokenKind, has_escapes: bool) -> (Token, &str) {
     let (mut input, mut text) = (text.chars(), String::new());
     while let Some(next) = input.next() {

@@ -14,8 +14,10 @@ use super::schema_recovery;
 
 pub(super) const TABLES: &str = "tables";
 
-/// Debezium's offsets have only `file`, `pos` and `gtids`. The fields `last_event` and `tables` repeat the coordinates, so that an
-/// offset that was edited by hand does not keep those of another position.
+/// A position in the binlog, as a source offset stores it.
+///
+/// Debezium's offsets have only `file`, `pos` and `gtids`. The offset's fields `last_event` and `tables` repeat the
+/// coordinates, so that an offset that was edited by hand does not keep the values of another position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) at: Coordinates,
@@ -26,32 +28,33 @@ pub(super) struct Position {
     pub(super) skipped: Vec<Range<Coordinates>>,
     /// MySQL's `server_uuid` or MariaDB's `server_id`. File positions mean nothing on another server.
     pub(super) server: Option<Arc<str>>,
-    /// The tables as they are here, unless the binlog describes them.
+    /// The table definitions at this position, unless the binlog describes the tables.
     pub(super) history: Option<History>,
 }
 
 pub(super) struct Server {
     pub(super) id: Arc<str>,
-    /// Whether it has `binlog_row_metadata=FULL`.
+    /// Whether the server has `binlog_row_metadata=FULL`.
     pub(super) logs_column_names: bool,
     pub(super) has_gtids: bool,
 }
 
 impl Position {
-    /// `load` decodes the table definitions.
+    /// Parses a source offset. `load` decodes the table definitions.
     pub(super) fn from_offset(offset: &OffsetMap, load: impl Fn(&str) -> Option<History>) -> Result<Self> {
         let string = |name: &str| offset.get(name).and_then(|value| value.as_str());
         let number = offset.get("pos").and_then(|value| value.as_u64()?.try_into().ok());
-        let at = string("file")
-            .zip(number)
-            .map(|(file, offset)| Coordinates { file: file.into(), offset })
-            .ok_or_else(|| {
-            Error::fatal(
+        let (Some(file), Some(pos)) = (string("file"), number) else {
+            return Err(Error::fatal(
                 "Offset objects should either be null or contain the string 'file' and the number 'pos'",
-            )
-        })?;
+            ));
+        };
+        let at = Coordinates { file: file.into(), offset: pos };
+
+        // A field that does not begin with these coordinates belongs to a position from before an edit.
         let here = |name: &str| string(name)?.strip_prefix(&format!("{at}:"));
         let is_edited = string("last_event").is_some() && here("last_event").is_none();
+
         let invalid = |name: &str| Error::fatal(format!("the offset's '{name}' is malformed"));
         let fingerprint = |text: &str| {
             text.split_once(':').and_then(|(start, crc)| {
@@ -63,6 +66,7 @@ impl Position {
                 .and_then(|(from, to)| Some(Coordinates::parse(from)?..Coordinates::parse(to)?))
         };
         let skipped = string("skipped").filter(|_| !is_edited).into_iter().flat_map(|text| text.split(','));
+
         Ok(Self {
             last_event: here("last_event")
                 .map(|text| fingerprint(text).ok_or_else(|| invalid("last_event")))
@@ -78,7 +82,7 @@ impl Position {
         })
     }
 
-    /// `tables` stands for the table definitions.
+    /// Returns the source offset. `tables` is the encoded table definitions, or a reference to them.
     pub(super) fn to_offset(&self, tables: Option<&str>) -> OffsetMap {
         let at = &self.at;
         let skipped: Vec<_> =
@@ -90,6 +94,7 @@ impl Position {
             ("skipped", (!skipped.is_empty()).then(|| skipped.join(","))),
             (TABLES, tables.map(|tables| format!("{at}:{tables}"))),
         ];
+
         let mut offset = OffsetMap::from_iter([
             ("file".to_owned(), (*at.file).into()),
             ("pos".to_owned(), at.offset.into()),
@@ -164,6 +169,7 @@ pub(super) async fn check_server(connection: &mut Connection) -> Result<Server> 
         ))
         .await?;
     let value = |name: &str| rows.iter().find(|row| text(row, 0) == name).map(|row| text(row, 1));
+
     let wrong = NEEDED.iter().filter(|(name, needed)| value(name).is_some_and(|value| value != *needed));
     let wrong: Vec<_> = wrong.map(|(name, needed)| format!("{name}='{needed}'")).collect();
     if !wrong.is_empty() {
@@ -177,6 +183,7 @@ pub(super) async fn check_server(connection: &mut Connection) -> Result<Server> 
             wrong.join(", ")
         )));
     }
+
     Ok(Server {
         id: value("server_uuid").or_else(|| value("server_id")).unwrap_or_default().into(),
         logs_column_names: value("binlog_row_metadata") == Some("FULL"),

@@ -22,15 +22,15 @@ use crate::common::cdc::repair::{Repair, abandoned};
 use crate::common::cdc::table_shape::{Column, Divergence, Shape};
 use crate::common::cdc::table_watch::TableName;
 
-/// A migration has many statements, and one check serves them all.
+/// The least time between two checks of the catalog. A migration has many statements, and one check serves them all.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A table of the open transaction that may have cascades. It need not be captured.
+/// A table of the open transaction whose changes may cascade to other tables. The table need not be captured.
 struct Parent {
-    /// In the binlog.
+    /// The table's id in the binlog.
     id: u64,
     name: TableName,
-    /// How to read its rows, if an update may cascade. It is empty if they have an unsupported type.
+    /// How to read the table's rows, if an update may cascade. The list is empty if a column has an unsupported type.
     encodings: Option<Vec<Encoding>>,
 }
 
@@ -47,12 +47,13 @@ pub(super) struct Repairs {
     running: Option<Box<Repair<Snapshot>>>,
     cascades: Cascades,
     parents: Vec<Parent>,
-    /// Their changes that have yet to be followed, because DDL may have changed the foreign keys.
+    /// The changes of parent tables whose cascades have yet to be followed, because DDL may have changed the foreign
+    /// keys.
     triggers: BTreeSet<(TableName, Trigger)>,
 }
 
 impl Repairs {
-    /// Whether it has records before the next transaction. `end` is what has been read of the binlog.
+    /// Whether a check or a repair should run before the next transaction. `end` is how far the binlog has been read.
     pub(super) fn has_work(&self, end: &Coordinates) -> bool {
         self.running.is_some() || self.is_check_due() || self.may_begin(end)
     }
@@ -88,12 +89,12 @@ impl Repairs {
         self.parents.clear();
     }
 
-    /// Takes a delete in the table with this id in the binlog.
+    /// Notes a delete in the table with this id in the binlog.
     pub(super) fn note_delete(&mut self, id: u64, settings: &Settings) {
         self.note_triggers(id, [Trigger::Delete].into(), settings);
     }
 
-    /// Takes the rows of an update event, or `None` if they lack columns.
+    /// Notes the rows of an update event. `rows` is `None` if they lack columns.
     pub(super) fn note_update(&mut self, id: u64, rows: Option<Cursor<'_>>, settings: &Settings) {
         let parent = self.parents.iter().find(|known| known.id == id);
         let Some(encodings) = parent.and_then(|parent| parent.encodings.as_ref()) else { return };
@@ -109,6 +110,7 @@ impl Repairs {
         }
     }
 
+    /// Marks the tables that the noted changes may have cascaded to as diverged from their topics.
     fn follow_cascades(&mut self, settings: &Settings) {
         let mut watch = settings.selection.watch.lock();
         for (parent, trigger) in std::mem::take(&mut self.triggers) {
@@ -125,7 +127,7 @@ impl Repairs {
         }
     }
 
-    /// `end` is what has been read of the binlog.
+    /// Confirms added columns once the stream has reached the last check. `end` is how far the binlog has been read.
     pub(super) fn note_position(&mut self, end: &Coordinates, settings: &Settings) {
         if self.is_behind_check && self.is_current && *end >= self.catch_up_to {
             self.is_behind_check = false;
@@ -157,6 +159,7 @@ impl Repairs {
             }
             return Ok(records.unwrap_or_default());
         }
+
         if self.is_check_due() {
             if watch.lock().is_active() {
                 let mut connection = Connection::open(settings).await?;
@@ -167,7 +170,8 @@ impl Repairs {
             }
             self.follow_cascades(settings);
             self.is_behind_check = true;
-            (self.is_current, self.checked_at) = (true, Some(Instant::now()));
+            self.is_current = true;
+            self.checked_at = Some(Instant::now());
             self.due = watch.lock().due();
         } else if let Some(table) = self.due.pop() {
             if watch.lock().needs_probe(&table) {
@@ -188,7 +192,8 @@ impl Repairs {
     }
 }
 
-/// Compares the two images of each row. Returns `None` if they cannot be read.
+/// Returns a trigger for each column that differs between the two images of any row, or `None` if the rows cannot be
+/// read.
 fn updated_columns(mut rows: Cursor<'_>, encodings: &[Encoding]) -> Option<BTreeSet<Trigger>> {
     let width = Some(encodings.len()).filter(|width| *width > 0)?;
     let mut triggers = BTreeSet::new();
@@ -214,6 +219,7 @@ pub(super) async fn observe(
             shapes.insert((table.database, table.name), Shape::default());
         }
     }
+
     let sql = "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, COLUMN_KEY = 'PRI', \
                IS_NULLABLE = 'NO' OR COALESCE(COLUMN_DEFAULT, 'NULL') <> 'NULL' OR EXTRA <> '' FROM information_schema.COLUMNS \
                WHERE TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema') ORDER BY COLUMN_NAME";
@@ -239,7 +245,8 @@ pub(super) async fn observe(
             shape.columns.push(column);
         }
     }
-    // It was dropped between the two queries.
+
+    // A table without columns was dropped between the two queries.
     shapes.retain(|_, shape| !shape.columns.is_empty());
     let changed = selection.watch.lock().observe(shapes);
     for (database, name) in changed.iter().filter(|_| selection.has_table_topics) {

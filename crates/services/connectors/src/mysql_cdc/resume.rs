@@ -37,7 +37,9 @@ pub(super) async fn resume(
         }
         // Debezium's offsets name no server.
         (None, Some(gtids)) => match by_coordinates(stored, connection, server, settings).await? {
-            Resumption::At(found) if found.gtids.as_ref().is_some_and(|own| own.ends_like(gtids)) => {
+            Resumption::At(found)
+                if found.gtids.as_ref().is_some_and(|found_gtids| found_gtids.ends_like(gtids)) =>
+            {
                 Ok(Resumption::At(found))
             }
             _ => by_gtids(stored, gtids, connection, server, settings).await,
@@ -46,6 +48,7 @@ pub(super) async fn resume(
     }
 }
 
+/// Resumes at the stored file and offset, after checking that the binlog still has the same event there.
 async fn by_coordinates(
     stored: &Position,
     connection: &mut Connection,
@@ -61,14 +64,16 @@ async fn by_coordinates(
             "the binlog ends before the offset {at}: it was reset or lost its end in a crash"
         )));
     }
+
     if let Some(last) = stored.last_event.filter(|_| stored.gtids.is_some() == server.has_gtids) {
-        // This avoids reading the whole file. It fails if no event starts there.
+        // Checking only the last event avoids reading the whole file. The read fails if no event starts there.
         let mut binlog = Binlog::scan(settings, &Coordinates { offset: last.start, ..at.clone() }).await?;
         while let Ok(Some(_)) = binlog.next_before(at).await {}
         if binlog.last_event == Some(last) {
             return Ok(Resumption::At(Position { server: Some(server.id.clone()), ..stored.clone() }));
         }
     }
+
     let found = identify(at, connection, server, settings).await?;
     if found.at != *at || stored.last_event.is_some_and(|last| found.last_event != Some(last)) {
         return Ok(Resumption::Gap(format!(
@@ -98,6 +103,7 @@ pub(super) async fn identify(
             gtids.insert(&gtid);
         }
     }
+
     // The end of a closed file is the start of the next.
     let at = if binlog.end.file == at.file { binlog.end } else { at.clone() };
     Ok(Position {
@@ -130,7 +136,8 @@ async fn gtids_before(file: &str, connection: &mut Connection) -> Result<GtidSet
         .ok_or_else(|| Error::fatal(format!("cannot read the GTIDs at the start of {file}")))
 }
 
-/// Finds the first transaction that is not in `captured`. A replica may have logged some of the others after it.
+/// Finds the first transaction that is not in `captured`. A replica may have logged some captured transactions after
+/// that one, and those become [`Position::skipped`].
 async fn by_gtids(
     stored: &Position,
     captured: &GtidSet,
@@ -147,6 +154,8 @@ async fn by_gtids(
     if !server.has_gtids {
         return gap("it does not have gtid_mode=ON");
     }
+
+    // The search starts in the newest file before which all transactions were captured.
     let (mut files, end) = (binlog::files(connection).await?, Position::newest(connection).await?);
     let (mut binlog, mut seen) = loop {
         let Some(Coordinates { file, .. }) = files.pop() else {
@@ -159,15 +168,19 @@ async fn by_gtids(
             break (Binlog::scan(settings, &Coordinates::start_of(&file)).await?, before);
         }
     };
+
     let own_id =
         connection.query("SELECT @@server_id").await?.first().and_then(|row| text(row, 0).parse().ok());
-    let (mut first, mut skipped, mut skipping_from) = (None, Vec::<Range<Coordinates>>::new(), None);
+    let mut first = None;
+    let mut skipped = Vec::<Range<Coordinates>>::new();
+    let mut skipping_from = None;
     loop {
         let boundary = (binlog.end.clone(), binlog.last_event);
         let event = binlog.next_before(&end).await?;
         if event.as_ref().is_some_and(|event| !event.begins_group()) {
             continue;
         }
+
         let gtid = event.as_ref().and_then(Gtid::of);
         if let Some(gtid) = gtid.as_ref().filter(|gtid| captured.contains(gtid, &seen)) {
             if own_id.is_some_and(|id| seen.has_forked_on(id, gtid)) {
@@ -179,6 +192,7 @@ async fn by_gtids(
             skipping_from = skipping_from.or(first.as_ref().map(|_| boundary.0));
             continue;
         }
+
         skipped.extend(skipping_from.take().map(|from| from..boundary.0.clone()));
         let (at, last_event) = first.get_or_insert(boundary).clone();
         if seen == *captured {

@@ -83,7 +83,8 @@ fn fraction(input: &mut Cursor<'_>, digits: u8) -> Option<i64> {
     Some(input.big(length)? as i64 * unit)
 }
 
-/// Decodes groups of nine digits in four bytes each. The first bit is set for a positive number, and a negative one is inverted.
+/// Decodes a DECIMAL, which has groups of nine digits in four bytes each. The first bit is set for a positive number,
+/// and all bits of a negative number are inverted.
 pub(super) fn decimal(input: &mut Cursor<'_>, precision: u8, scale: u8) -> Option<String> {
     const BYTES: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
     let (whole, scale) = (usize::from(precision.checked_sub(scale)?), usize::from(scale));
@@ -98,12 +99,14 @@ pub(super) fn decimal(input: &mut Cursor<'_>, precision: u8, scale: u8) -> Optio
         }
         Some(())
     };
+
     let mut digits = String::with_capacity(usize::from(precision) + 1);
     group(&mut digits, whole % 9)?;
     for _ in 0..whole / 9 + scale / 9 {
         group(&mut digits, 9)?;
     }
     group(&mut digits, scale % 9)?;
+
     let (whole, fraction) = digits.split_at_checked(whole).filter(|(_, fraction)| fraction.len() == scale)?;
     let whole = Some(whole.trim_start_matches('0')).filter(|whole| !whole.is_empty()).unwrap_or("0");
     Some([if is_negative { "-" } else { "" }, whole, if scale > 0 { "." } else { "" }, fraction].concat())

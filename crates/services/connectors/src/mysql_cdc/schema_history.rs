@@ -1,4 +1,5 @@
-//! The table definitions at one binlog position, for servers without `binlog_row_metadata=FULL`. They are stored in the offset.
+//! The table definitions at one binlog position, for servers without `binlog_row_metadata=FULL`. The definitions are
+//! stored in the source offset.
 //!
 //! Invariant: a definition is exact or marked as unknown.
 
@@ -10,7 +11,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value as Json, json};
 
-/// Format 1 has no types and does not list unique keys, and a lenient parser produced its definitions.
+/// The version of the encoding. Format 1 has no types and does not list unique keys, and a lenient parser produced its
+/// definitions.
 const FORMAT: u64 = 2;
 /// A longer encoding is left out of the offset, which must fit in one record.
 const ENCODED_MAX: usize = 512 << 10;
@@ -20,20 +22,20 @@ const DECODED_MAX: u64 = 256 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ColumnDefinition {
     pub(super) name: String,
-    /// The family of its type, unless it was stored in format 1.
+    /// The family of the column's type, unless the column was stored in format 1.
     pub(super) family: Option<String>,
     pub(super) is_unsigned: bool,
     pub(super) is_point: bool,
     /// `binary` for bytes, and `None` for types other than strings.
     pub(super) charset: Option<String>,
-    /// Of an ENUM or a SET.
+    /// The labels of an ENUM or a SET.
     pub(super) labels: Vec<String>,
-    /// Its position in the primary key.
+    /// The column's position in the primary key.
     pub(super) key: Option<i32>,
 }
 
 impl ColumnDefinition {
-    /// Whether its type can have a character set.
+    /// Whether the column's type can have a character set.
     pub(super) fn is_string(&self) -> bool {
         self.family.as_deref().map_or(self.charset.is_some(), |family| {
             matches!(family, "char" | "varchar" | "text" | "enum" | "set")
@@ -44,20 +46,20 @@ impl ColumnDefinition {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct UniqueKey {
     pub(super) name: String,
-    /// Empty if they are unknown.
+    /// The key's columns. Empty if they are unknown.
     pub(super) columns: Vec<String>,
-    /// Whether it has a prefix or an expression in place of a whole column, or may not exist: IF NOT EXISTS also yields to a
-    /// non-unique key of its name, and those are not tracked.
+    /// Whether the key has a prefix or an expression in place of a whole column, or may not exist. A key added with IF
+    /// NOT EXISTS also yields to a non-unique key of the same name, and non-unique keys are not tracked.
     pub(super) is_partial: bool,
 }
 
-/// A sequence of MariaDB has no columns.
+/// The definition of a table. A MariaDB sequence counts as a table without columns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct TableDefinition {
     pub(super) columns: Vec<ColumnDefinition>,
-    /// The default for new columns.
+    /// The default character set for new columns.
     pub(super) charset: String,
-    /// One can stand in for the primary key, or add a hidden column.
+    /// The unique keys, which matter because one can stand in for the primary key, or add a hidden column.
     pub(super) unique_keys: Vec<UniqueKey>,
 }
 
@@ -70,12 +72,12 @@ impl TableDefinition {
         self.columns.iter().all(|column| column.family.is_some())
     }
 
-    /// Whether both give a row the same names, values and primary key. The table map decides the rest.
+    /// Whether both definitions give a row the same names, values and primary key. The table map decides the rest.
     pub(super) fn reads_like(&self, other: &Self) -> bool {
-        let is_alike = |(one, other): (&ColumnDefinition, &ColumnDefinition)| {
-            (&one.name, &one.labels, one.key) == (&other.name, &other.labels, other.key)
-                && (one.family.is_none()
-                    || (&one.charset, one.is_unsigned) == (&other.charset, other.is_unsigned))
+        let is_alike = |(column, other): (&ColumnDefinition, &ColumnDefinition)| {
+            (&column.name, &column.labels, column.key) == (&other.name, &other.labels, other.key)
+                && (column.family.is_none()
+                    || (&column.charset, column.is_unsigned) == (&other.charset, other.is_unsigned))
         };
         self.columns.len() == other.columns.len() && self.columns.iter().zip(&other.columns).all(is_alike)
     }
@@ -86,7 +88,7 @@ pub(super) type TableName = (String, String);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Definitions {
-    /// The tables of the captured databases. `None` is one that may exist, with an unknown definition.
+    /// The tables of the captured databases. `None` marks a table that may exist, but whose definition is unknown.
     pub(super) tables: BTreeMap<TableName, Option<Arc<TableDefinition>>>,
     /// The include and exclude lists for which the tables were listed.
     pub(super) filters: String,
@@ -147,6 +149,7 @@ impl History {
                 self.definitions.charsets,
                 tables.collect::<Json>()
             ]);
+
             let mut encoder = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::default());
             encoder.write_all(json.to_string().as_bytes()).ok()?;
             let text = STANDARD.encode(encoder.finish().ok()?);
@@ -171,6 +174,7 @@ impl History {
             .ok()?;
         let (format, filters, charsets, tables): (u64, _, _, Vec<(_, _, Option<Table>)>) =
             serde_json::from_slice(&json).ok()?;
+
         let column = |(name, is_unsigned, is_point, charset, labels, key): Column| ColumnDefinition {
             name,
             family: None,
@@ -181,9 +185,9 @@ impl History {
             key,
         };
         let table = |(charset, families, keys, columns): Table| {
-            let typed = |(index, one): (usize, Column)| ColumnDefinition {
+            let typed = |(index, stored): (usize, Column)| ColumnDefinition {
                 family: families[index].as_str().map(str::to_owned),
-                ..column(one)
+                ..column(stored)
             };
             let unique_keys = match keys {
                 Json::Bool(has_any) => Vec::from_iter(has_any.then(UniqueKey::default)),
@@ -200,9 +204,11 @@ impl History {
                 unique_keys,
             }))
         };
+
         let tables =
             tables.into_iter().map(|(database, name, known)| ((database, name), known.and_then(table)));
-        // Without the filters, the tables are read from the catalog again.
+        // For an older format, the filters are replaced by a value that never matches, so that the tables are read
+        // from the catalog again.
         let filters = if format == FORMAT { filters } else { "unknown".to_owned() };
         let definitions = Definitions { tables: tables.collect(), filters, charsets };
         (format <= FORMAT).then(|| Self { definitions: definitions.into(), encoded: Arc::default() })

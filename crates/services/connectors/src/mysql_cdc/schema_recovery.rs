@@ -20,7 +20,7 @@ use super::table_map::Charsets;
 /// The DDL statements that the stream has not reached yet. Each part of the binlog is scanned at most once.
 #[derive(Default)]
 pub(super) struct PendingDdl {
-    /// Each with the end of its event.
+    /// The statements, each with the end of its event.
     statements: VecDeque<(Coordinates, SchemaChange)>,
     scanned_to: Coordinates,
 }
@@ -60,11 +60,14 @@ impl PendingDdl {
         self.statements.iter().map(|(_, change)| change)
     }
 
+    /// Whether no pending statement may change a table, so that the catalog's definition holds at the stream's
+    /// position too.
     fn keeps(&self, name: &TableName, current: &TableDefinition) -> bool {
         !self.changes().any(|change| change.may_change(name, current.has_primary_key()))
     }
 
-    /// Decides between the definition in the history and the catalog's `current` one, which differ. `fits` tests a definition against the row's table map.
+    /// Decides between the definition in the history and the catalog's `current` definition, which differ. `fits`
+    /// tests a definition against the row's table map.
     pub(super) fn reconcile(
         &self,
         name: &TableName,
@@ -86,6 +89,7 @@ impl PendingDdl {
              Otherwise, reset the offsets to take a new snapshot"
             ))
         };
+
         let stored = stored.filter(|stored| fits(stored));
         let Some(current) = current else { return stored.ok_or_else(unknown) };
         if self.keeps(name, &current) {
@@ -95,6 +99,9 @@ impl PendingDdl {
                 (stored, false) => stored.ok_or_else(unknown),
             };
         }
+
+        // Pending DDL changes the table. Applying that DDL to the stored definition must lead to the catalog's, or
+        // else some DDL was not logged.
         let stored = stored.ok_or_else(unknown)?;
         let mut replayed =
             Definitions { tables: [(name.clone(), Some(stored.clone()))].into(), ..Definitions::default() };
@@ -124,8 +131,8 @@ pub(super) async fn complete(history: &mut History, position: &Position, setting
             && history.table(&database, &name).is_none_or(|table| !table.has_types())
         {
             // Tools for online schema changes rename a table such as `_orders_new` to `orders`.
-            let is_needed =
-                captured.contains(&name) || captured.iter().any(|own| name.contains(&format!("{own}_")));
+            let is_needed = captured.contains(&name)
+                || captured.iter().any(|captured_name| name.contains(&format!("{captured_name}_")));
             let definition = if is_needed {
                 catalog::definition(&mut connection, &database, &name).await
             } else {
@@ -138,6 +145,9 @@ pub(super) async fn complete(history: &mut History, position: &Position, setting
             found.push(((database, name), definition));
         }
     }
+
+    // The binlog is scanned after the catalog was read, so that the scan covers every statement that the catalog
+    // reflects.
     let databases = connection
         .query("SELECT SCHEMA_NAME, DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA")
         .await?;
@@ -145,6 +155,7 @@ pub(super) async fn complete(history: &mut History, position: &Position, setting
         (catalog::charsets(&mut connection).await?, Position::newest(&mut connection).await?);
     let mut pending = PendingDdl::default();
     pending.scan(position, &end, &charsets, settings).await?;
+
     let definitions = history.edit();
     definitions.filters.clone_from(&settings.filters);
     for (name, current) in found {

@@ -31,13 +31,16 @@ impl Readable {
     }
 }
 
-/// A grant for another database does not count, such as MariaDB's for `test`. Nor does one for some columns, because the binlog has all.
+/// Whether the grants allow the captured tables to be read. A grant for another database does not count, such as
+/// MariaDB's for `test`. Nor does a grant for only some columns, because the binlog has all columns.
 fn can_read(grants: &[&str], sees_tables: bool, settings: &Settings) -> bool {
     let readable = Vec::from_iter(grants.iter().filter_map(|grant| Readable::of(grant)));
-    let is_broad =
-        |one: &Readable| one.database == "*" || one.table == "*" && settings.takes_database(&one.database);
-    let is_partial = |one: &Readable| !one.has_all_columns && settings.takes_table(&one.database, &one.table);
-    let is_relevant = |one: &Readable| sees_tables || settings.takes_database(&one.database);
+    let is_broad = |grant: &Readable| {
+        grant.database == "*" || grant.table == "*" && settings.takes_database(&grant.database)
+    };
+    let is_partial =
+        |grant: &Readable| !grant.has_all_columns && settings.takes_table(&grant.database, &grant.table);
+    let is_relevant = |grant: &Readable| sees_tables || settings.takes_database(&grant.database);
     readable.iter().any(is_broad) || readable.iter().any(is_relevant) && !readable.iter().any(is_partial)
 }
 
@@ -46,6 +49,7 @@ pub(super) async fn missing_statements(config: Config) -> Result<Vec<String>> {
     let settings = Settings::of(&config, "mysql")?;
     let mut connection = Connection::open(&settings).await?;
     position::check_server(&mut connection).await?;
+
     let rows = connection.query("SHOW GRANTS").await?;
     let grants = Vec::from_iter(rows.iter().map(|row| text(row, 0)));
     // The privileges of a role are not all listed, so only a probe can tell that one is missing.
@@ -54,6 +58,7 @@ pub(super) async fn missing_statements(config: Config) -> Result<Vec<String>> {
         has_roles
             || grants.iter().any(|grant| grant.contains(privilege) || grant.contains("ALL PRIVILEGES ON *.*"))
     };
+
     let mut missing = Vec::new();
     let sees_tables = !captured_tables(&mut connection, &settings).await?.is_empty();
     if !has_roles && !can_read(&grants, sees_tables, &settings) {
@@ -69,6 +74,7 @@ pub(super) async fn missing_statements(config: Config) -> Result<Vec<String>> {
         Err(error) if has_code(&error, ACCESS_DENIED) => missing.push("REPLICATION CLIENT"),
         position => drop(position?),
     }
+
     let rows = connection.query("SELECT CURRENT_USER()").await?;
     connection.close().await;
     let (user, host) = rows.first().and_then(|row| text(row, 0).rsplit_once('@')).unwrap_or_default();

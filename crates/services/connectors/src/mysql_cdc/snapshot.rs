@@ -21,7 +21,8 @@ use crate::common::cdc::signal::{COMMIT_WAIT, Request};
 use crate::common::cdc::table_watch::TableName;
 
 const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
-/// The application's writes queue behind a lock that is being waited for.
+/// How long a repair waits for its lock. The time is short, because the application's writes queue behind a lock that
+/// is being waited for.
 const REPAIR_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Snapshot {
@@ -33,10 +34,10 @@ pub(super) struct Snapshot {
     position: Position,
     request: Option<Arc<Request>>,
     origin: Origin,
-    /// Still to be read, the next one last.
+    /// The tables that are still to be read, with the next one last.
     tables: Vec<Listed>,
     open: Option<Table>,
-    /// The newest row. It is held back until it is known whether it is the last.
+    /// The record of the newest row, which is held back until it is known whether it is the last one.
     held: Option<ConnectRecord>,
     done: u64,
     expected: u64,
@@ -100,6 +101,7 @@ async fn prepare(connection: &mut Connection) -> Result<()> {
 }
 
 impl Snapshot {
+    /// Begins the initial snapshot, and finds the binlog position that corresponds to it.
     pub(super) async fn begin(
         mut connection: Connection,
         server: Server,
@@ -130,12 +132,14 @@ impl Snapshot {
                 position
             }
             None => {
+                // Without a lock, the position is read first. Changes after it may then be in both the snapshot and the stream.
                 let position = Position::newest(&mut connection).await?;
                 tokio::time::sleep(COMMIT_WAIT).await;
                 connection.query(BEGIN).await?;
                 position
             }
         };
+
         let tables = if settings.starts_at_oldest {
             Vec::new()
         } else {
@@ -144,10 +148,12 @@ impl Snapshot {
         if tables.is_empty() && !settings.starts_at_oldest {
             tracing::warn!("no existing table matches the include and exclude lists");
         }
+
         // The metadata lock of each read blocks DDL until the snapshot ends.
         for table in tables.iter().filter(|_| settings.snapshot != SnapshotMode::Never) {
             connection.query(&format!("SELECT 1 FROM {} LIMIT 1", path(table))).await?;
         }
+
         let mut position = if context.is_preview() {
             Position { at, ..Position::default() }
         } else {
@@ -205,6 +211,7 @@ impl Snapshot {
             locker.query("UNLOCK TABLES").await?;
             locker.close().await;
         }
+
         let request = Arc::new(Request::for_repair(table));
         let mut tables = captured_tables(&mut connection, &settings).await?;
         request.select(&mut tables, |table| format!("{}.{}", table.database, table.name));
@@ -269,6 +276,7 @@ impl Snapshot {
                 }
                 continue;
             };
+
             let layout = &table.layout;
             let row = self.connection.next_row().await;
             let Some(row) = row.map_err(|error| {
@@ -278,9 +286,11 @@ impl Snapshot {
                 self.open = None;
                 continue;
             };
+
             let cells: Vec<_> =
                 split_row(&row)?.into_iter().map(|cell| cell.map_or(Cell::Null, Cell::Text)).collect();
-            (bytes, self.done) = (bytes + row.len(), self.done + 1);
+            bytes += row.len();
+            self.done += 1;
             match table.row(&cells) {
                 Ok(row) => {
                     let source = self.origin.source(&self.settings, &layout.namespace, Some(&layout.name))?;
@@ -299,6 +309,7 @@ impl Snapshot {
                 }
             }
         }
+
         let partition = &self.settings.partition;
         if self.is_finished {
             self.locker = None;
@@ -312,6 +323,7 @@ impl Snapshot {
                 self.context.advance(partition.clone(), offset);
             }
         }
+
         self.context.progress(self.open.as_ref().map(|Table { layout, .. }| Progress {
             what: format!("snapshot of {}.{}", layout.namespace, layout.name),
             done: self.done,
@@ -323,6 +335,7 @@ impl Snapshot {
             .collect())
     }
 
+    /// Emits a table's schema change if that is wanted, and starts the query for the table's rows.
     async fn open_table(&mut self, listed: &Listed, records: &mut Vec<ConnectRecord>) -> Result<()> {
         let (Listed { database, name, .. }, connection) = (listed, &mut self.connection);
         if self.settings.schema_changes && !self.context.is_preview() && self.request.is_none() {
@@ -341,9 +354,11 @@ impl Snapshot {
         if self.request.is_none() && !scope.takes(database, name) {
             return Ok(());
         }
+
         let mut columns = catalog::columns(connection, database, name).await?;
         catalog::add_key(connection, database, name, &mut columns).await?;
-        // The text of a FLOAT has only six digits, and that of a DOUBLE(M,D) is rounded.
+        // Adding 0e0 makes the server print all digits: the text of a FLOAT has only six, and that of a DOUBLE(M,D) is
+        // rounded.
         let list = columns.iter().map(|column| {
             quote(&column.name)
                 + if matches!(column.kind, Type::Float | Type::Double) { " + 0e0" } else { "" }
@@ -353,6 +368,7 @@ impl Snapshot {
             None => scope.subquery(database, name).unwrap_or_else(|| path(listed)),
         };
         let sql = format!("SELECT {} FROM {from}", list.collect::<Vec<_>>().join(", "));
+
         let table = Table::new(database, name, columns, &self.settings)?;
         table.layout.declare(&self.settings.selection, &self.context);
         self.tally.open(&table.layout);

@@ -69,7 +69,7 @@ impl Connector for MySqlCapture {
 }
 
 struct CaptureTask {
-    /// `source.connector`.
+    /// The connector's name in the envelope's `source.connector`.
     label: &'static str,
     running: Option<Running>,
 }
@@ -80,7 +80,7 @@ struct Running {
     phase: Phase,
     /// The position after the last successful poll. A reconnect resumes here.
     resume: Option<Position>,
-    /// Stored when streaming begins.
+    /// A change of the include or exclude lists since the last run, which is stored when streaming begins.
     list_change: Option<ListChange>,
     tables_checked_at: Instant,
 }
@@ -97,11 +97,13 @@ enum Phase {
 }
 
 impl Running {
+    /// Connects, and returns the phase to continue in: the stream if the position can be resumed, or else a snapshot.
     async fn connect(&mut self) -> Result<Phase> {
         let (settings, context) = (self.settings.clone(), self.context.clone());
         if self.resume.is_some() && (settings.snapshot == SnapshotMode::InitialOnly || context.is_preview()) {
             return Ok(Phase::Finished);
         }
+
         let mut connection = Connection::open(&settings).await?;
         let server = position::check_server(&mut connection).await?;
         if settings.selection.has_table_topics {
@@ -109,6 +111,7 @@ impl Running {
                 declare(&mut connection, &table.database, &table.name, &settings, &context).await?;
             }
         }
+
         if let Some(position) = &self.resume {
             match Box::pin(resume(position, &mut connection, &server, &settings)).await? {
                 Resumption::At(mut position) => {
@@ -128,8 +131,9 @@ impl Running {
             }
             self.resume = None;
         }
+
         if !context.is_preview() && settings.selection.watch.lock().is_active() {
-            // Before the snapshot, so that a change during it counts.
+            // The catalog is observed before the snapshot, so that a change during the snapshot is noticed.
             repairs::observe(&mut connection, &settings, &context).await?;
             settings.selection.watch.lock().expect_snapshot();
         }
@@ -159,7 +163,8 @@ impl Running {
                 self.settings.selection.check_topics(&self.context);
                 let records = snapshot.next().await?;
                 if let Some(position) = snapshot.finished_at() {
-                    (self.resume, self.phase) = (Some(position), Phase::Disconnected);
+                    self.resume = Some(position);
+                    self.phase = Phase::Disconnected;
                 }
                 return Ok(records);
             }
@@ -212,6 +217,7 @@ impl SourceTask for CaptureTask {
             stored.map(|offset| Position::from_offset(&offset, |tables| history.load(tables))).transpose()?;
         let list_change = ListChange::find(config, "database", &settings.selection.prefix, &context)?;
         settings.selection.watch.lock().load(&context);
+
         let mut running = Running {
             settings,
             context,

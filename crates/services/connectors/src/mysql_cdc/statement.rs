@@ -7,9 +7,10 @@ pub(super) enum Statement {
     Begin,
     Commit,
     Savepoint(String),
-    /// Of the transaction, or to a savepoint. The server logs it, after the rows that it undoes, if something cannot be undone.
+    /// A rollback of the transaction, or to a savepoint. If something cannot be undone, the server logs the rollback
+    /// after the rows that it undoes.
     Rollback(Option<String>),
-    /// With the id of a transaction that was prepared earlier.
+    /// The commit of an XA transaction that was prepared earlier, with its id.
     XaCommit(String),
     XaRollback(String),
     /// A change that was logged as a statement, with the tables that it may change.
@@ -21,7 +22,7 @@ pub(super) enum Statement {
     CreateAsSelect(Name),
     /// A call of a stored function that changed rows without logging them, with the function's name.
     FunctionCall(Name),
-    /// It changes neither rows nor the definition of a table.
+    /// A statement that changes neither rows nor the definition of a table.
     Other,
     Unknown,
 }
@@ -32,7 +33,7 @@ pub(super) struct Name {
     pub(super) table: String,
 }
 
-/// No INSERT needs more for its table, and long ones are costly.
+/// The most tokens that are read of an INSERT. Its table comes within these, and splitting a long INSERT is costly.
 const INSERT_TOKENS_MAX: usize = 100;
 
 fn table(mut input: Tokens<'_>, database: &str) -> Option<Name> {
@@ -40,7 +41,7 @@ fn table(mut input: Tokens<'_>, database: &str) -> Option<Name> {
     input.table_name(database).map(|(database, table)| Name { database, table })
 }
 
-/// `database` is the session's default.
+/// Classifies a statement. `database` is the session's default database.
 pub(super) fn classify(sql: &str, database: &str, dialect: Dialect) -> Statement {
     // The server generates these statements, so they have one spelling.
     if sql == "BEGIN" {
@@ -50,12 +51,14 @@ pub(super) fn classify(sql: &str, database: &str, dialect: Dialect) -> Statement
     } else if let Some(id) = sql.strip_prefix("XA ROLLBACK ") {
         return Statement::XaRollback(id.to_owned());
     }
+
     let is_insert = tokens(sql, dialect).next().is_some_and(|verb| verb.is("INSERT|REPLACE"));
     let all: Vec<_> =
         tokens(sql, dialect).take(if is_insert { INSERT_TOKENS_MAX } else { usize::MAX }).collect();
     let mut input = Tokens(&all);
     input.skip_settings();
     let Some(verb) = input.value() else { return Statement::Unknown };
+
     let last = || all.last().map(|name| name.text.to_lowercase());
     let statement = match &*verb.to_ascii_uppercase() {
         "BEGIN" | "START" => Some(Statement::Begin),

@@ -1,7 +1,8 @@
 //! Stores large table definitions once, under a source partition of their own, so that offsets can refer to them.
 //!
-//! The two partitions are not written atomically. Offsets therefore include new definitions until the copy is stored, and the copy is
-//! replaced only once the stored offset includes them. Should a reference still dangle, the definitions count as unknown.
+//! The two source partitions are not written atomically. Offsets therefore include new definitions until the copy is
+//! stored, and the copy is replaced only once the stored offset includes the new definitions. Should a reference still
+//! dangle, the definitions count as unknown.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use super::schema_history::History;
 
 /// Shorter definitions always stay in the offset.
 const INLINE_MAX: usize = 2048;
-/// Marks a reference. It is not a Base64 digit.
+/// The first character of a reference, which is not a Base64 digit and so cannot begin encoded definitions.
 const REFERENCE: char = '#';
 
 pub(super) struct StoredHistory {
@@ -57,16 +58,19 @@ impl StoredHistory {
         position.to_offset(reference.as_deref().or(encoded.map(|encoded| &**encoded)))
     }
 
-    /// Takes the next step towards a stored copy, and returns its reference if there is one.
+    /// Takes the next step towards a stored copy of the definitions, and returns the copy's reference once it is
+    /// stored.
     fn share(&mut self, encoded: &Arc<str>) -> Option<String> {
         let is_sent = match &self.sent {
             Some((sent, Some(reference))) if sent == encoded => return Some(reference.clone()),
             Some((sent, _)) => Some(sent == encoded),
             None => None,
         };
+
         if is_sent != Some(false) && self.stored(&self.partition).as_deref() == Some(encoded) {
             return self.sent.insert((encoded.clone(), Some(reference(encoded)))).1.clone();
         }
+
         if is_sent != Some(true) && self.stored(&self.main).is_some_and(|tables| tables.ends_with(&**encoded))
         {
             self.context.advance(

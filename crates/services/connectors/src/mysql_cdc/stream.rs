@@ -46,11 +46,12 @@ type MappedId = (u64, Option<Arc<Mapped>>);
 
 /// The open transaction. Its records are held back, within limits, because the binlog can have a rollback.
 #[derive(Default)]
-struct Open {
-    /// Its records so far, and the size of its row events.
+struct OpenTransaction {
+    /// The number of the transaction's records so far.
     count: usize,
+    /// The size of the transaction's row events so far.
     bytes: usize,
-    /// Each with the `count` and the metadata at that time.
+    /// The name of each savepoint, with `count` and the transaction metadata at that time.
     savepoints: Vec<(String, usize, TransactionMetadata)>,
     gtid: Option<Gtid>,
 }
@@ -60,7 +61,7 @@ pub(super) struct Stream {
     settings: Arc<Settings>,
     context: SourceTaskContext,
     charsets: Charsets,
-    /// By the names of their character sets.
+    /// The code pages that have been read, by the names of their character sets.
     code_pages: HashMap<String, Arc<CodePage>>,
     xa: XaTransactions,
     gtid_filter: GtidFilter,
@@ -69,7 +70,7 @@ pub(super) struct Stream {
     transactions: TransactionMetadata,
     pending_ddl: PendingDdl,
     stored_history: StoredHistory,
-    /// By the bytes of their table map.
+    /// A cache of described tables, by the bytes of their table map.
     definitions: HashMap<Box<[u8]>, MappedId>,
     /// The tables of the current transaction, by id.
     tables: Vec<MappedId>,
@@ -78,7 +79,7 @@ pub(super) struct Stream {
     origin: Origin,
 
     in_transaction: bool,
-    open: Open,
+    open: OpenTransaction,
     /// The end of the last complete transaction.
     committed: Position,
     /// The last position that the worker has been given, and when the next one without a record is due.
@@ -88,7 +89,7 @@ pub(super) struct Stream {
     committed_records: Option<usize>,
     /// How long polls have waited without receiving anything.
     silence: Duration,
-    /// Returned by the next poll, after the transactions that preceded it.
+    /// An error that the next poll returns, after the transactions that preceded the error have been returned.
     failure: Option<Error>,
     heartbeat: Heartbeat,
     signals: Option<SignalReader>,
@@ -97,7 +98,7 @@ pub(super) struct Stream {
     /// The signals of the last transaction, and the snapshot for the first of them.
     requests: VecDeque<Arc<Request>>,
     snapshot: Option<Box<Snapshot>>,
-    /// Whether that transaction has ended. Its commit is deferred until the snapshots are complete.
+    /// Whether the transaction with the signals has ended. Its commit is deferred until the snapshots are complete.
     is_paused: bool,
     repairs: Repairs,
     /// Whether tables may have come or gone since the task last listed them.
@@ -145,7 +146,7 @@ impl Stream {
             },
 
             in_transaction: false,
-            open: Open::default(),
+            open: OpenTransaction::default(),
             committed: position,
             reported: None,
             records: Vec::new(),
@@ -165,6 +166,7 @@ impl Stream {
         if let Some(error) = self.failure.take() {
             return Err(error);
         }
+
         self.repairs.note_position(&self.binlog.end, &self.settings);
         self.repairs.follow_worker(&self.settings, &self.context);
         if self.is_between_transactions() && self.repairs.has_work(&self.binlog.end) {
@@ -179,10 +181,12 @@ impl Stream {
                 return Ok(records);
             }
         }
+
         self.read_signal().await?;
         if self.is_paused {
             return Box::pin(self.requested_rows()).await;
         }
+
         if let Err(error) = self.read_batch().await {
             let error = error.within(format!("the binlog at {}:{}", self.origin.file, self.origin.offset));
             if self.committed_records.is_none() {
@@ -190,21 +194,29 @@ impl Stream {
             }
             self.failure = Some(error);
         }
-        Box::pin(self.beat()).await?;
-        // A batch that has a commit ends with it, so that the worker can commit its offset.
+        Box::pin(self.add_heartbeat()).await?;
+        Ok(self.take_batch())
+    }
+
+    /// Takes the records that can be returned now, and gives the worker the offset of the last commit.
+    fn take_batch(&mut self) -> Vec<SourceRecord> {
+        // A batch that has a commit ends with it, so that the worker can commit its offset. The records of an open
+        // transaction are held back unless the transaction is large, and even then one stays to carry its offset.
         let commit = self.committed_records.take();
         let is_large =
             self.records.len().max(self.open.count) > self.settings.batch || self.open.bytes >= BATCH_BYTES;
-        let rest = self.records.split_off(commit.unwrap_or(if is_large {
-            self.records.len().saturating_sub(1)
-        } else {
-            0
-        }));
+        let count = match commit {
+            Some(count) => count,
+            None if is_large => self.records.len().saturating_sub(1),
+            None => 0,
+        };
+        let rest = self.records.split_off(count);
         let partition = &self.settings.partition;
         let records = std::mem::replace(&mut self.records, rest).into_iter();
         let mut records: Vec<_> = records
             .map(|record| SourceRecord { record, source_partition: partition.clone(), source_offset: None })
             .collect();
+
         let is_due = self
             .reported
             .as_ref()
@@ -216,10 +228,10 @@ impl Stream {
             None if is_due && self.records.is_empty() => {
                 self.context.advance(partition.clone(), self.stored_history.offset(&self.committed))
             }
-            _ => return Ok(records),
+            _ => return records,
         }
         self.reported = Some((self.committed.clone(), Instant::now() + IDLE_INTERVAL));
-        Ok(records)
+        records
     }
 
     /// Whether all changes so far have been returned, and no signal waits for its snapshot.
@@ -261,13 +273,16 @@ impl Stream {
             };
             return Ok(std::mem::take(&mut self.records).into_iter().map(source).collect());
         }
+
         let Some(request) = self.requests.front().cloned() else {
-            (self.is_paused, self.reported) = (false, None);
+            self.is_paused = false;
+            self.reported = None;
             if self.in_transaction {
                 self.commit()?;
             }
             return Ok(Vec::new());
         };
+
         let snapshot = match &mut self.snapshot {
             Some(snapshot) => snapshot,
             None => {
@@ -281,6 +296,7 @@ impl Stream {
                 self.snapshot.insert(Box::new(begun.await?))
             }
         };
+
         let rows = snapshot.next().await;
         if rows.is_err() || snapshot.finished_at().is_some() {
             self.requests.pop_front();
@@ -291,7 +307,7 @@ impl Stream {
     }
 
     /// Puts a heartbeat after the last complete transaction, if one is due.
-    async fn beat(&mut self) -> Result<()> {
+    async fn add_heartbeat(&mut self) -> Result<()> {
         let index = self.committed_records.or((self.records.is_empty() && !self.in_transaction).then_some(0));
         let Some(index) = index.filter(|_| self.heartbeat.is_due()) else { return Ok(()) };
         if let Some(query) = self.heartbeat.query() {
@@ -303,6 +319,7 @@ impl Stream {
         Ok(())
     }
 
+    /// Applies events until the batch is full, a signal or a repair is due, or no more arrive in time.
     async fn read_batch(&mut self) -> Result<()> {
         let (started, mut bytes) = (Instant::now(), 0);
         // One record of an open transaction is held back to carry its offset.
@@ -315,6 +332,7 @@ impl Stream {
                 }
                 continue;
             }
+
             // Once there are records, only what has already arrived is added.
             let wait =
                 if self.committed_records.is_some() { Duration::ZERO } else { self.settings.poll_interval };
@@ -348,10 +366,13 @@ impl Stream {
 
     async fn apply(&mut self, header: &Event) -> Result<()> {
         if let Some(last) = self.binlog.last_event {
-            (self.origin.file, self.origin.offset) = (self.binlog.end.file.clone(), last.start);
+            self.origin.file = self.binlog.end.file.clone();
+            self.origin.offset = last.start;
         }
-        (self.origin.server_id, self.origin.micros, self.origin.row) =
-            (header.server_id, header.seconds * 1_000_000, 0);
+        self.origin.server_id = header.server_id;
+        self.origin.micros = header.seconds * 1_000_000;
+        self.origin.row = 0;
+
         if self.committed.skips(&self.binlog.end) {
             return Ok(());
         }
@@ -379,7 +400,7 @@ impl Stream {
             }
             event::XID => self.commit()?,
             event::ROWS_QUERY | event::ANNOTATE_ROWS if self.settings.includes_query => {
-                // MySQL's begins with a length that may have overflowed.
+                // MySQL's event begins with a length byte, which is skipped because it may have overflowed.
                 let text =
                     body.0.get(usize::from(header.kind == event::ROWS_QUERY)..).ok_or_else(malformed)?;
                 self.origin.query = Some(String::from_utf8_lossy(text).into_owned());
@@ -390,7 +411,7 @@ impl Stream {
             _ if header.begins_group() => {
                 self.origin.gtid =
                     Some(self.open.gtid.insert(Gtid::of(header).ok_or_else(malformed)?).to_string());
-                // Unless it is marked as standalone, MariaDB's replaces BEGIN.
+                // MariaDB's GTID event takes the place of BEGIN, unless it is marked as standalone.
                 self.in_transaction = header.group_flags().is_some_and(|flags| flags & 1 == 0);
             }
             // The offset moves to a new file at its first event that has a fingerprint.
@@ -426,7 +447,7 @@ impl Stream {
         self.reject(what.clone(), format!("cannot capture {what}"))
     }
 
-    /// Fails, unless errors are tolerated.
+    /// Rejects something that cannot be captured. The task fails, unless errors are tolerated.
     fn reject(&self, what: String, message: String) -> Result<()> {
         let letter = format!("{}:{}: {what}", self.origin.file, self.origin.offset);
         self.context.reject(
@@ -435,27 +456,33 @@ impl Stream {
         )
     }
 
+    /// Ends the open transaction, and moves the committed position past it. If the transaction has signals, pauses for
+    /// their snapshots first.
     fn commit(&mut self) -> Result<()> {
         self.records.extend(self.transactions.end(self.origin.micros)?);
         if !self.requests.is_empty() {
             self.is_paused = true;
             return Ok(());
         }
-        (self.committed.at, self.committed.last_event) = (self.binlog.end.clone(), self.binlog.last_event);
+
+        self.committed.at = self.binlog.end.clone();
+        self.committed.last_event = self.binlog.last_event;
         self.committed.skipped.retain(|range| range.end > self.binlog.end);
         if let (Some(gtids), Some(gtid)) = (&mut self.committed.gtids, &self.open.gtid) {
             gtids.insert(gtid);
         }
         self.committed.history.clone_from(&self.history);
         self.committed_records = Some(self.records.len()).filter(|count| *count > 0);
-        (self.in_transaction, self.open) = (false, Open::default());
+
+        self.in_transaction = false;
+        self.open = OpenTransaction::default();
         self.tables.clear();
         self.repairs.note_commit();
         self.origin.query = None;
         Ok(())
     }
 
-    /// `change` is 0 for inserts, 1 for updates and 2 for deletes.
+    /// Turns a rows event into records. `change` is 0 for inserts, 1 for updates and 2 for deletes.
     fn rows(&mut self, change: u8, has_extra: bool, mut body: Cursor<'_>) -> Result<()> {
         let (operation, has_before, has_after) =
             [("c", false, true), ("u", true, true), ("d", true, false)][usize::from(change)];
@@ -469,12 +496,14 @@ impl Stream {
             };
             Some((id, count, is_full()? & (change != 1 || is_full()?)))
         };
+
         let (id, count, is_full) = read_header().ok_or_else(malformed)?;
         if !has_after {
             self.repairs.note_delete(id, &self.settings);
         } else if has_before {
             self.repairs.note_update(id, is_full.then_some(body), &self.settings);
         }
+
         let mapped = match self.tables.iter().find(|(known, _)| *known == id) {
             Some((_, Some(mapped))) if !self.settings.selection.skips(operation) => mapped.clone(),
             None if !body.0.is_empty() => {
@@ -488,6 +517,7 @@ impl Stream {
             return Ok(());
         }
         let (table, layout) = (&mapped.table, &mapped.table.layout);
+
         if !is_full || count != mapped.encodings.len() {
             let what = format!("a change of {}.{} that lacks columns", layout.namespace, layout.name);
             return self.reject(
@@ -495,6 +525,7 @@ impl Stream {
                 format!("cannot capture {what}: its session did not have binlog_row_image=FULL"),
             );
         }
+
         let known = self.records.len();
         self.open.bytes += body.0.len();
         while !body.0.is_empty() {
@@ -508,6 +539,7 @@ impl Stream {
                 self.origin.row += 1;
                 continue;
             }
+
             match (
                 old.as_deref().map(|cells| table.row(cells)).transpose(),
                 new.as_deref().map(|cells| table.row(cells)).transpose(),
@@ -531,6 +563,7 @@ impl Stream {
             }
             self.origin.row += 1;
         }
+
         let Origin { gtid, file, offset, micros, .. } = &self.origin;
         let id = || gtid.clone().unwrap_or_else(|| format!("file={file},pos={offset}"));
         self.transactions.add(layout, &mut self.records, known, *micros, id)?;

@@ -15,7 +15,8 @@ pub(super) struct Table {
     columns: Vec<Column>,
     modes: Modes,
     warnings: Warnings,
-    /// For the binlog, by column. It is empty for a snapshot, which the server converts.
+    /// The code page of each column, for text from the binlog. The list is empty for a snapshot, whose text the server
+    /// converts.
     pub(super) code_pages: Vec<Option<Arc<CodePage>>>,
 }
 
@@ -37,12 +38,14 @@ impl Table {
                     )
                     .ok()
             });
-            // As in Debezium, a default such as CURRENT_TIMESTAMP appears as the epoch. It lets a schema with the new column read older records.
+            // As in Debezium, a default such as CURRENT_TIMESTAMP appears as the epoch. That default lets a schema
+            // with the new column read older records.
             let default = default.or_else(|| {
                 column.has_computed_time.then(|| column.value(&Cell::Micros(0), modes).ok()).flatten()
             });
             Field { name: &column.name, schema, required: column.required, default, key: column.key }
         });
+
         let layout =
             Layout::new(database, name, &fields.collect::<Vec<_>>(), &settings.selection, &settings.source)?;
         Ok(Self {
@@ -68,7 +71,7 @@ impl Table {
         self.layout.row(read, |_| false)
     }
 
-    /// Returns what stands in for an invalid date. Any other `error` stays one.
+    /// Returns the value that stands in for an invalid date, or else `error` with the column's name.
     fn substitute(&self, column: &Column, cell: &Cell<'_>, error: Error) -> Result<Value> {
         let path = format!("{}.{}.{}", self.layout.namespace, self.layout.name, column.name);
         let replacing = Modes { invalid_dates: InvalidDates::Replaced, ..self.modes };
@@ -82,7 +85,7 @@ impl Table {
         }
     }
 
-    /// The dead letter for a row that cannot be converted. It has the columns that can.
+    /// Returns the dead letter for a row that cannot be converted, with those columns that can be converted.
     pub(super) fn dead_letter(&self, cells: &[Cell<'_>]) -> ConnectRecord {
         let modes = Modes { precise_unsigned: true, connect_times: false, ..self.modes };
         self.layout.dead_letter(|index| {
@@ -100,7 +103,7 @@ impl Table {
 /// Where a change comes from.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Origin {
-    /// `true`, `first`, `last` or `false`.
+    /// The value of `source.snapshot`, such as `true`, `first`, `last` or `false`.
     pub(super) snapshot: &'static str,
     pub(super) micros: i64,
     pub(super) server_id: u32,
@@ -156,6 +159,7 @@ impl Origin {
             ("schemaName", Schema::string().optional()),
             ("ddl", Schema::string().optional()),
         ];
+
         let values = vec![
             self.source(settings, database, table)?.into(),
             (now_micros() / 1000).into(),

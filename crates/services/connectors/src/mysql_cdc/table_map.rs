@@ -60,7 +60,7 @@ pub(super) struct TableMap<'a> {
     pub(super) id: u64,
     pub(super) database: &'a str,
     pub(super) name: &'a str,
-    /// Everything but the id. It is equal for as long as the table is unchanged.
+    /// The event's bytes after the id and the flags, which stay equal for as long as the table is unchanged.
     pub(super) definition: &'a [u8],
     codes: &'a [u8],
     meta: Cursor<'a>,
@@ -104,6 +104,7 @@ impl<'a> TableMap<'a> {
         let (database, name) = (name()?, name()?);
         let (codes, meta) = (input.packed_bytes()?, Cursor(input.packed_bytes()?));
         let (nullable, mut optional) = (input.take(codes.len().div_ceil(8))?, [Cursor(&[]); 12]);
+
         while let Some(kind) = input.byte() {
             let value = Cursor(input.packed_bytes()?);
             if let Some(known) = optional.get_mut(usize::from(kind)) {
@@ -113,12 +114,12 @@ impl<'a> TableMap<'a> {
         Some(Self { id, database, name, definition, codes, meta, nullable, optional })
     }
 
-    /// Whether it was logged with `binlog_row_metadata=FULL`.
+    /// Whether the event has column names, as with `binlog_row_metadata=FULL`.
     pub(super) fn has_names(&self) -> bool {
         !self.optional[NAMES].0.is_empty()
     }
 
-    /// Whether it has the columns of a MariaDB sequence.
+    /// Whether the table has the columns of a MariaDB sequence.
     pub(super) fn may_be_sequence(&self) -> bool {
         matches!(self.codes, [_, _, _, _, code::LONG_LONG, code::LONG_LONG, code::TINY, code::LONG_LONG])
     }
@@ -132,6 +133,7 @@ impl<'a> TableMap<'a> {
         if !self.codes.get(table.columns.len()..).is_some_and(|hidden| hidden.iter().all(is_hash)) {
             return false;
         }
+
         match self.read_columns(&table.columns, charsets, is_mariadb) {
             Some(Ok(logged)) => table
                 .columns
@@ -139,12 +141,12 @@ impl<'a> TableMap<'a> {
                 .zip(logged)
                 .zip(self.codes)
                 .all(|((known, (column, _)), code)| has_type(known, &column.kind, *code)),
-            // `columns` names the unsupported type.
+            // An unsupported type counts as fitting, so that `columns` can report the type.
             other => other.is_some(),
         }
     }
 
-    /// `known` supplies what an event without names omits.
+    /// Returns the table's columns and their encodings. `known` supplies what an event without names omits.
     pub(super) fn columns(
         &self,
         known: &[ColumnDefinition],
@@ -160,7 +162,8 @@ impl<'a> TableMap<'a> {
             .unzip())
     }
 
-    /// Returns how its values are encoded, which needs no definition. It is empty if a column has an unsupported type.
+    /// Returns how the table's values are encoded, which needs no definition. The list is empty if a column has an
+    /// unsupported type.
     pub(super) fn encodings(&self, charsets: &Charsets, is_mariadb: bool) -> Vec<Encoding> {
         let any = ColumnDefinition {
             charset: Some("binary".to_owned()),
@@ -171,6 +174,7 @@ impl<'a> TableMap<'a> {
         columns.map(|(_, encodings)| encodings).unwrap_or_default()
     }
 
+    /// Reads the columns. Returns `None` if the event is malformed, and an error for an unsupported type.
     fn read_columns(
         &self,
         known: &[ColumnDefinition],
@@ -186,6 +190,7 @@ impl<'a> TableMap<'a> {
             Collations::new(optional[LABEL_DEFAULT_CHARSET], optional[LABEL_DEFAULT_CHARSET + 1]);
         let mut key: Vec<_> = std::iter::from_fn(|| optional[PRIMARY_KEY].packed()).collect();
         key.extend(std::iter::from_fn(|| optional[PRIMARY_KEY_WITH_PREFIXES].packed()).step_by(2));
+
         let mut columns = Vec::new();
         for (index, code) in codes.iter().enumerate() {
             let known = (!self.has_names()).then(|| known.get(index).unwrap_or(&hidden));
@@ -207,6 +212,7 @@ impl<'a> TableMap<'a> {
                     .map(|_| Some(decode(&charset, list.packed_bytes()?).ok()?.into_owned()))
                     .collect::<Option<Vec<_>>>()
             };
+
             let is_numeric = matches!(
                 *code,
                 code::TINY..=code::DOUBLE | code::LONG_LONG | code::INT24 | code::YEAR | code::DECIMAL
@@ -242,18 +248,14 @@ impl<'a> TableMap<'a> {
                 code::JSON => (Type::Json, Encoding::Prefixed(meta.byte()?)),
                 code::VECTOR => (text(0).and(Some(Type::Vector))?, Encoding::Prefixed(meta.byte()?)),
                 code::GEOMETRY => {
+                    // MariaDB lists a collation for a geometry column too, which must be consumed.
                     if is_mariadb {
                         text(0);
                     }
-                    let is_point = optional[GEOMETRY_TYPES].packed().map(|kind| kind == 1);
-                    (
-                        if is_point.or(known.map(|known| known.is_point))? {
-                            Type::Point
-                        } else {
-                            Type::Geometry
-                        },
-                        Encoding::Prefixed(meta.byte()?),
-                    )
+                    let logged_as_point = optional[GEOMETRY_TYPES].packed().map(|kind| kind == 1);
+                    let is_point = logged_as_point.or(known.map(|known| known.is_point))?;
+                    let kind = if is_point { Type::Point } else { Type::Geometry };
+                    (kind, Encoding::Prefixed(meta.byte()?))
                 }
                 code::STRING => match (meta.byte()?, meta.byte()?) {
                     (code::ENUM, bytes) => {
@@ -274,6 +276,7 @@ impl<'a> TableMap<'a> {
                     ))));
                 }
             };
+
             let key = key.iter().position(|column| *column == index as u64).map(|place| place as i32);
             let key = known.map_or(key, |known| known.key);
             columns.push((

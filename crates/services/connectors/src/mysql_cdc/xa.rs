@@ -1,4 +1,5 @@
-//! XA transactions. The binlog has their rows where they were prepared, but they take effect where they are committed.
+//! XA transactions. The binlog has a transaction's rows at the place where it was prepared, but the rows take effect
+//! where it is committed.
 
 use std::collections::HashMap;
 
@@ -26,9 +27,11 @@ pub(super) struct XaTransactions {
 pub(super) enum XaStep {
     /// The event does not belong to an XA transaction.
     Other,
+    /// The event belongs to an XA transaction, and is held back.
     Held,
+    /// The transaction with this id and these events was prepared.
     Prepared(String, Vec<Event>),
-    /// By `XA COMMIT … ONE PHASE`.
+    /// The transaction was committed without being prepared, by `XA COMMIT … ONE PHASE`.
     Committed(Vec<Event>),
 }
 
@@ -37,12 +40,14 @@ fn size(events: &[Event]) -> usize {
 }
 
 impl XaTransactions {
+    /// Takes the next event of the binlog, and returns what it means for XA transactions.
     pub(super) fn offer(&mut self, event: &Event) -> XaStep {
         if event.begins_group() {
             self.open =
                 event.group_flags().filter(|flags| flags & FLAG_PREPARED_XA != 0).map(|_| Default::default());
             return XaStep::Other;
         }
+
         // The server generates these statements, so they have one spelling.
         let charsets = Charsets::new();
         let sql = QueryEvent::read(event, &charsets, false).map(|query| query.sql).unwrap_or_default();
@@ -56,7 +61,7 @@ impl XaTransactions {
             };
         } else if let Some((id, events)) = &mut self.open {
             match sql.strip_prefix("XA END ") {
-                Some(own) => own.clone_into(id),
+                Some(transaction_id) => transaction_id.clone_into(id),
                 None => events.push(event.clone()),
             }
         } else {
@@ -65,6 +70,7 @@ impl XaTransactions {
         XaStep::Held
     }
 
+    /// Caches the events of a prepared transaction, if they fit.
     pub(super) fn keep(&mut self, id: String, events: Vec<Event>) {
         self.take(&id);
         if self.bytes + size(&events) <= CACHE_BYTES_MAX {
@@ -91,8 +97,8 @@ pub(super) async fn find_prepared(
         let mut binlog = Binlog::scan(settings, &Coordinates::start_of(&end.file)).await?;
         let (mut transactions, mut found) = (XaTransactions::default(), None);
         while let Some(event) = binlog.next_before(end).await? {
-            if let XaStep::Prepared(own, events) = transactions.offer(&event)
-                && own == id
+            if let XaStep::Prepared(prepared_id, events) = transactions.offer(&event)
+                && prepared_id == id
             {
                 found = Some(events);
             }

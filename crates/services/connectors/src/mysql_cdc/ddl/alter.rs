@@ -9,7 +9,8 @@ use crate::mysql_cdc::schema_history::{ColumnDefinition, TableDefinition, Unique
 /// A column with its index in the old table.
 type Tracked = (Option<usize>, ColumnDefinition);
 
-/// Returns `None` if the clauses do not fit the definition, or if servers differ in what they do.
+/// Returns the definition after the clauses, or `None` if they do not fit the old definition, or if servers differ in
+/// what they do.
 pub(super) fn alter(old: &TableDefinition, changes: &[Change]) -> Option<TableDefinition> {
     let (mut default, mut conversion) = (None, None);
     for change in changes {
@@ -26,28 +27,34 @@ pub(super) fn alter(old: &TableDefinition, changes: &[Change]) -> Option<TableDe
         let new = column
             .charset
             .clone()
-            .filter(|own| conversion.is_none() || own == "binary")
+            .filter(|charset| conversion.is_none() || charset == "binary")
             .unwrap_or_else(|| conversion.unwrap_or(&charset).clone());
         let is_declared = declared.iter().any(|other| other.definition.name == column.name);
-        let own = column.charset.replace(new.clone()).filter(|_| !is_declared);
+        let old_charset = column.charset.replace(new.clone()).filter(|_| !is_declared);
+
         // The server does not convert existing labels: it reads their bytes in the new character set.
-        for label in column.labels.iter_mut().filter(|_| own.as_ref() != Some(&new)) {
+        for label in column.labels.iter_mut().filter(|_| old_charset.as_ref() != Some(&new)) {
             if is_declared
                 && !matches!(&*new, "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" | "binary")
             {
                 *label = label.replace(|letter| letter > '\u{ffff}', "?");
             }
-            let bytes = encode(own.as_ref().unwrap_or(&new), label)?;
+            let bytes = encode(old_charset.as_ref().unwrap_or(&new), label)?;
             *label = match decode(&new, &bytes) {
                 // A SELECT returns the invalid bytes too.
                 Err(_) if new == "utf8mb4" => String::from_utf8_lossy(&bytes).into_owned(),
                 text => text.ok()?.into_owned(),
             };
         }
+
+        // Two labels that have become equal by a lossy conversion could no longer be told apart.
         let mut damaged = column.labels.iter().filter(|label| label.contains(char::REPLACEMENT_CHARACTER));
         let mut distinct = HashSet::new();
-        damaged.all(|label| distinct.insert(label)).then_some(())?;
+        if !damaged.all(|label| distinct.insert(label)) {
+            return None;
+        }
     }
+
     let (primary, unique_keys) = keys(old, changes, &tracked)?;
     let columns = tracked.into_iter().map(|(_, column)| {
         let key = primary.iter().position(|name| *name == column.name).map(|index| index as i32);
@@ -83,12 +90,13 @@ fn columns<'a>(old: &TableDefinition, changes: &'a [Change]) -> Option<(Vec<Trac
             _ => {}
         }
     }
+
     let mut columns: Vec<Tracked> =
         kept.into_iter().enumerate().filter_map(|(index, column)| Some((Some(index), column?))).collect();
     for (origin, column) in
         declared.iter().filter(|(origin, column)| origin.is_none() || column.placement.is_some())
     {
-        columns.retain(|(own, _)| origin.is_none() || own != origin);
+        columns.retain(|(other_origin, _)| origin.is_none() || other_origin != origin);
         let index = match &column.placement {
             None => columns.len(),
             Some(Placement::First) => 0,
@@ -98,6 +106,7 @@ fn columns<'a>(old: &TableDefinition, changes: &'a [Change]) -> Option<(Vec<Trac
         };
         columns.insert(index, (*origin, column.definition.clone()));
     }
+
     let mut names = HashSet::new();
     let are_distinct = columns.iter().all(|(_, column)| names.insert(column.name.to_lowercase()));
     are_distinct.then(|| (columns, declared.into_iter().map(|(_, column)| column).collect()))
@@ -118,17 +127,23 @@ fn keys(
     };
     let resolve = |names: &[String]| -> Option<Vec<String>> {
         let declared_name = |name: &String| {
-            columns.iter().map(|(_, column)| &column.name).find(|own| is_same(own, name)).cloned()
+            columns
+                .iter()
+                .map(|(_, column)| &column.name)
+                .find(|column_name| is_same(column_name, name))
+                .cloned()
         };
         names.iter().map(declared_name).collect()
     };
     let is_dropped = |key: &str| {
         changes.iter().any(|change| matches!(change, Change::DropKey(name) if is_same(name, key)))
     };
+
     let mut primary: Vec<_> =
         old.columns.iter().filter(|column| column.key.is_some() && !is_dropped("PRIMARY")).collect();
     primary.sort_by_key(|column| column.key);
     let mut primary: Vec<_> = primary.iter().filter_map(|column| successor(&column.name)).collect();
+
     let mut unique = Vec::new();
     for key in old.unique_keys.iter().filter(|key| !is_dropped(&key.name)) {
         let renamed = changes.iter().find_map(|change| match change {
@@ -144,6 +159,7 @@ fn keys(
             });
         }
     }
+
     for change in changes {
         match change {
             Change::AddPrimaryKey(names) if primary.is_empty() => primary = resolve(names)?,
@@ -151,7 +167,7 @@ fn keys(
             Change::AddUniqueKey(key) => {
                 add_key(&mut unique, UniqueKey { columns: resolve(&key.columns)?, ..key.clone() })
             }
-            // The condition applies to the column's key separately, and refers to the old table's keys.
+            // IF EXISTS or IF NOT EXISTS applies to the column's key separately, and refers to the old table's keys.
             Change::AddColumn { column, if_absent: true }
             | Change::ReplaceColumn { column, if_present: true, .. }
                 if column.is_primary || column.is_unique =>
@@ -180,7 +196,7 @@ fn keys(
     Some((primary, unique))
 }
 
-/// A key without a name is named after its first column.
+/// Adds a key, unless its name is taken. A key without a name is named after its first column.
 fn add_key(keys: &mut Vec<UniqueKey>, mut key: UniqueKey) {
     let is_free = |name: &String| !keys.iter().any(|other| is_same(&other.name, name));
     if key.name.is_empty() {
@@ -193,7 +209,8 @@ fn add_key(keys: &mut Vec<UniqueKey>, mut key: UniqueKey) {
     }
 }
 
-/// Returns `None` unless the character set is known to have all characters of the text.
+/// Encodes text in a character set. Returns `None` unless the character set is known to have all characters of the
+/// text.
 fn encode(charset: &str, text: &str) -> Option<Vec<u8>> {
     match charset {
         _ if text.contains(char::REPLACEMENT_CHARACTER) => None,

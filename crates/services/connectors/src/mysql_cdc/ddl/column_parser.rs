@@ -54,7 +54,8 @@ const TYPES: &[(&str, &str, Option<&str>)] = &[
 /// Returns the family of a `DATA_TYPE` of the catalog.
 pub(in crate::mysql_cdc) fn type_family(data_type: &str) -> Option<&'static str> {
     let is_spelling = |spellings: &str| {
-        !spellings.contains(' ') && spellings.split('|').any(|one| one.eq_ignore_ascii_case(data_type))
+        !spellings.contains(' ')
+            && spellings.split('|').any(|spelling| spelling.eq_ignore_ascii_case(data_type))
     };
     TYPES.iter().find(|(spellings, ..)| is_spelling(spellings)).map(|(_, family, _)| *family)
 }
@@ -64,6 +65,7 @@ pub(super) fn column(input: &mut Tokens<'_>, dialect: Dialect) -> Option<NewColu
     let name = input.identifier()?;
     let (is_serial, is_real) = (input.starts_with("SERIAL"), input.starts_with("REAL"));
     let (_, mut family, mut charset) = *TYPES.iter().find(|(spellings, ..)| input.accept(spellings))?;
+
     let mut labels = Vec::new();
     if matches!(family, "enum" | "set") {
         labels = input.parenthesized_list(|input| {
@@ -76,11 +78,13 @@ pub(super) fn column(input: &mut Tokens<'_>, dialect: Dialect) -> Option<NewColu
             family = "double";
         }
     }
+
     if is_real && dialect.has(Dialect::REAL_AS_FLOAT) {
         family = "float";
     } else if family == "json" && dialect.is_mariadb {
         (family, charset) = ("text", Some("utf8mb4"));
     }
+
     let definition = ColumnDefinition {
         name,
         family: Some(family.to_owned()),
@@ -99,6 +103,7 @@ pub(super) fn column(input: &mut Tokens<'_>, dialect: Dialect) -> Option<NewColu
     };
     while attribute(input, &mut column)? {}
     column.definition.is_unsigned &= family.ends_with("int") && family != "point";
+
     if input.accept("FIRST") {
         column.placement = Some(Placement::First);
     } else if input.accept("AFTER") {
@@ -107,11 +112,12 @@ pub(super) fn column(input: &mut Tokens<'_>, dialect: Dialect) -> Option<NewColu
     Some(column)
 }
 
-/// Returns whether an attribute followed.
+/// Reads one attribute of a column into `column`. Returns whether an attribute followed, or `None` if it is malformed.
 fn attribute(input: &mut Tokens<'_>, column: &mut NewColumn) -> Option<bool> {
     let has_default = input.starts_with("DEFAULT") && !input.starts_with("DEFAULT NULL");
     column.fills_rows |=
         has_default || input.starts_with("NOT NULL") || input.starts_with("GENERATED|AS|AUTO_INCREMENT");
+
     let shorthands = [("ASCII", "latin1"), ("UNICODE", "ucs2"), ("BYTE", "binary")];
     let shorthand = shorthands.into_iter().find(|(word, _)| input.accept(word));
     if let Some(charset) =
@@ -152,6 +158,7 @@ pub(super) fn default_value(input: &mut Tokens<'_>) -> Option<()> {
     if input.accept("NEXT|PREVIOUS VALUE FOR") {
         return input.table_name("").map(drop);
     }
+
     while input.accept("-|+|.") {}
     let mut last = input.value()?;
     let is_number = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
@@ -161,7 +168,7 @@ pub(super) fn default_value(input: &mut Tokens<'_>) -> Option<()> {
     if is_number(last) && last.ends_with(['e', 'E']) && input.accept("-|+") {
         input.value()?;
     }
-    // The text after a prefix such as `_utf8mb4`, `X` or `DATE`, and adjacent strings.
+    // Skip the text after a prefix such as `_utf8mb4`, `X` or `DATE`, and adjacent strings.
     while input.take(&[TokenKind::String]).is_some() {}
     input.group();
     Some(())

@@ -19,7 +19,7 @@ const OPTIONS: &[&str] = &[
     "READ ONLY",
 ];
 
-/// `database` is the session's default.
+/// Parses one statement. `database` is the session's default database.
 pub(super) fn parse(mut input: Tokens<'_>, database: &str, dialect: Dialect) -> Option<Ddl> {
     input.skip_settings();
     let ddl = statement(&mut input, database, dialect)?;
@@ -73,16 +73,19 @@ fn statement(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Option
     }
 }
 
+/// Reads the rest of a statement that begins with CREATE: a database, a sequence, a table or an index.
 fn create(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Option<Ddl> {
     if input.accept("DATABASE|SCHEMA") {
         let if_absent = input.accept("IF NOT EXISTS");
         return Some(Ddl::CreateDatabase { name: input.identifier()?, if_absent, changes: options(input)? });
     }
+
     if input.accept("SEQUENCE") {
         let (if_absent, name) = (input.accept("IF NOT EXISTS"), input.table_name(database)?);
         while input.value().is_some() || input.accept("=|-|+") {}
         return Some(Ddl::CreateTable { name, if_absent, like: None, changes: Vec::new() });
     }
+
     if input.accept("TABLE") {
         let (if_absent, name) = (input.accept("IF NOT EXISTS"), input.table_name(database)?);
         if input.accept_any(&["LIKE", "( LIKE"]) {
@@ -95,6 +98,7 @@ fn create(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Option<Dd
         input.accept("START TRANSACTION");
         return Some(Ddl::CreateTable { name, if_absent, like: None, changes });
     }
+
     let is_unique = input.accept("UNIQUE");
     input.accept("FULLTEXT|SPATIAL|VECTOR");
     input.require("INDEX")?;
@@ -108,6 +112,7 @@ fn create(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Option<Dd
     })
 }
 
+/// Skips MariaDB's `NOWAIT` or `WAIT n`.
 fn lock_timeout(input: &mut Tokens<'_>) {
     if !input.accept("NOWAIT") && input.accept("WAIT") {
         input.value();
@@ -155,6 +160,7 @@ fn element(input: &mut Tokens<'_>, if_absent: bool, dialect: Dialect) -> Option<
         }
         key_parts(input, head)
     };
+
     if input.starts_with("PRIMARY KEY IF") {
         return None;
     } else if input.accept("PRIMARY KEY") {
@@ -175,7 +181,7 @@ fn element(input: &mut Tokens<'_>, if_absent: bool, dialect: Dialect) -> Option<
     Some(Vec::new())
 }
 
-/// Reads what precedes the columns of a key. Its name may be empty.
+/// Reads what precedes the columns of a key. The key's name may be empty.
 fn key_head(input: &mut Tokens<'_>) -> Option<UniqueKey> {
     let is_partial = input.accept("IF NOT EXISTS");
     let name = if input.starts_with("(|USING") { String::new() } else { input.identifier()? };
@@ -183,6 +189,7 @@ fn key_head(input: &mut Tokens<'_>) -> Option<UniqueKey> {
     Some(UniqueKey { name, columns: Vec::new(), is_partial })
 }
 
+/// Reads the columns and the options of a key.
 fn key_parts(input: &mut Tokens<'_>, head: UniqueKey) -> Option<UniqueKey> {
     let UniqueKey { name, mut is_partial, .. } = head;
     let parts = input.parenthesized_list(|input| {
@@ -191,6 +198,7 @@ fn key_parts(input: &mut Tokens<'_>, head: UniqueKey) -> Option<UniqueKey> {
         input.accept("ASC|DESC");
         Some(column)
     })?;
+
     lock_timeout(input);
     loop {
         if input.accept_any(&["KEY_BLOCK_SIZE|USING|TYPE|COMMENT|ENGINE_ATTRIBUTE", "WITH PARSER"]) {
@@ -202,12 +210,14 @@ fn key_parts(input: &mut Tokens<'_>, head: UniqueKey) -> Option<UniqueKey> {
     }
 }
 
+/// Reads one clause of ALTER TABLE.
 fn alter_clause(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Option<Vec<Change>> {
     let mut ahead = *input;
     if neutral_clause(&mut ahead).is_some() {
         *input = ahead;
         return Some(Vec::new());
     }
+
     let keeps_name = input.starts_with("MODIFY");
     let change = if input.accept_any(&["ADD COLUMN", "ADD"]) {
         let if_absent = input.accept("IF NOT EXISTS");

@@ -478,7 +478,8 @@ async fn no_row_is_lost_wherever_the_connection_drops() {
         while keys.len() < 6 {
             assert!(started.elapsed() < testkit::timeout(), "fault {step}: {keys:?}");
             match database.poll(&mut task).await {
-                Ok(records) => keys.extend(records.iter().map(|one| one.record.key.value.to_string())),
+                Ok(records) => keys
+                    .extend(records.iter().map(|source_record| source_record.record.key.value.to_string())),
                 Err(error) => assert!(error.is_retriable(), "{error}"),
             }
         }

@@ -2,10 +2,11 @@
 
 use connect::Result;
 
-use super::{Open, Stream, malformed};
+use super::{OpenTransaction, Stream, malformed};
 use crate::common::cdc::envelope;
 use crate::common::cdc::table_shape::Divergence;
 use crate::mysql_cdc::binlog::Event;
+use crate::mysql_cdc::ddl::SchemaChange;
 use crate::mysql_cdc::query_event::QueryEvent;
 use crate::mysql_cdc::statement::{Name, Statement};
 use crate::mysql_cdc::table::Table;
@@ -14,19 +15,22 @@ use crate::mysql_cdc::xa::find_prepared;
 impl Stream {
     /// Drops the records of the open transaction that follow a savepoint, or all of them.
     pub(super) fn roll_back(&mut self, savepoint: Option<&str>) -> Result<()> {
-        let Open { count, savepoints, .. } = &mut self.open;
+        let OpenTransaction { count, savepoints, .. } = &mut self.open;
         let found = savepoint.and_then(|name| savepoints.iter().rfind(|(known, ..)| known == name));
         let (kept, transactions) =
             found.map_or((0, &self.settings.transactions), |(_, count, state)| (*count, state));
         self.transactions = transactions.clone();
-        let (undone, held) =
-            (count.saturating_sub(kept), self.records.len() - self.committed_records.unwrap_or(0));
+
+        // Only records that have not been returned yet can be taken back.
+        let undone = count.saturating_sub(kept);
+        let held = self.records.len() - self.committed_records.unwrap_or(0);
         self.records.truncate(self.records.len() - undone.min(held));
         *count = kept;
         if savepoint.is_none() {
             self.requests.clear();
             self.in_transaction = false;
         }
+
         if undone <= held {
             return Ok(());
         }
@@ -61,6 +65,7 @@ impl Stream {
         )
     }
 
+    /// Handles a query event, and ends the transaction unless one stays open.
     pub(super) async fn query(&mut self, raw: &Event) -> Result<()> {
         let mut event =
             QueryEvent::read(raw, &self.charsets, self.binlog.is_mariadb()).ok_or_else(malformed)?;
@@ -71,6 +76,7 @@ impl Stream {
         self.origin.thread = Some(event.thread as i64);
         let settings = self.settings.clone();
         let is_captured = |name: &Name| settings.takes_table(&name.database, &name.table);
+
         if let Statement::Truncate(name) = &statement
             && is_captured(name)
         {
@@ -81,44 +87,15 @@ impl Stream {
             // The catalog shows only the tables that the user has a privilege for.
             self.repairs.note_ddl();
         }
+
         self.may_have_other_tables |= change.is_some() || matches!(statement, Statement::Ddl(_));
         if let Some(change) = &change {
             self.repairs.note_ddl();
-            let mut watch = settings.selection.watch.lock();
-            // The catalog does not show these changes if a later statement restores the shape.
-            for table in watch.names() {
-                if change.removes(&table) {
-                    watch.diverge(&table, Divergence::of_gap("was dropped or replaced"));
-                }
-                if change.replaces_partition(&table) {
-                    watch.diverge(
-                        &table,
-                        Divergence::of_gap("has had a partition dropped, truncated or replaced"),
-                    );
-                }
-                for column in change.dropped_columns(&table) {
-                    if settings.selection.takes_column(&format!("{}.{}.{column}", table.0, table.1)) {
-                        watch.diverge(&table, Divergence::of_column(column, "dropped or renamed"));
-                    }
-                }
-            }
-            for (table, column) in change.redefined_columns() {
-                watch.note_redefined_column(table, column);
-            }
-            for (table, column) in change.added_columns() {
-                if settings.selection.takes_column(&format!("{}.{}.{column}", table.0, table.1)) {
-                    watch.note_added_column(table, column);
-                }
-            }
-            drop(watch);
-            for ((database, table), column) in change.filled_columns() {
-                if settings.takes_table(database, table) {
-                    settings.selection.report_new_column(database, table, column);
-                }
-            }
+            self.watch_schema_change(change);
             // Defaults can change without a change of the table map.
             self.definitions.clear();
         }
+
         if let (Some(change), Some(history)) = (change, &mut self.history) {
             let definitions = history.edit();
             change.apply(definitions);
@@ -135,6 +112,7 @@ impl Stream {
                 );
             }
         }
+
         match statement {
             Statement::Begin => self.in_transaction = true,
             Statement::Commit => self.in_transaction = false,
@@ -148,11 +126,9 @@ impl Stream {
                 self.in_transaction = false;
             }
             Statement::Change(names) => {
-                names
-                    .into_iter()
-                    .find(is_captured)
-                    .map(|name| self.reject_statement("change", &name))
-                    .transpose()?;
+                if let Some(name) = names.into_iter().find(is_captured) {
+                    self.reject_statement("change", &name)?;
+                }
             }
             Statement::CreateAsSelect(name) if is_captured(&name) => {
                 self.reject_statement("change", &name)?
@@ -184,9 +160,49 @@ impl Stream {
             }
             Statement::FunctionCall(_) | Statement::Other | Statement::Unknown => {}
         }
+
         if !self.in_transaction {
             self.commit()?;
         }
         Ok(())
+    }
+
+    /// Tells the table watch how a DDL statement may make the captured tables differ from their topics.
+    fn watch_schema_change(&self, change: &SchemaChange) {
+        let settings = &self.settings;
+        let mut watch = settings.selection.watch.lock();
+        // The catalog does not show these changes if a later statement restores the shape.
+        for table in watch.names() {
+            if change.removes(&table) {
+                watch.diverge(&table, Divergence::of_gap("was dropped or replaced"));
+            }
+            if change.replaces_partition(&table) {
+                watch.diverge(
+                    &table,
+                    Divergence::of_gap("has had a partition dropped, truncated or replaced"),
+                );
+            }
+            for column in change.dropped_columns(&table) {
+                if settings.selection.takes_column(&format!("{}.{}.{column}", table.0, table.1)) {
+                    watch.diverge(&table, Divergence::of_column(column, "dropped or renamed"));
+                }
+            }
+        }
+
+        for (table, column) in change.redefined_columns() {
+            watch.note_redefined_column(table, column);
+        }
+        for (table, column) in change.added_columns() {
+            if settings.selection.takes_column(&format!("{}.{}.{column}", table.0, table.1)) {
+                watch.note_added_column(table, column);
+            }
+        }
+        drop(watch);
+
+        for ((database, table), column) in change.filled_columns() {
+            if settings.takes_table(database, table) {
+                settings.selection.report_new_column(database, table, column);
+            }
+        }
     }
 }

@@ -27,6 +27,7 @@ impl Stream {
         catalog::columns(&mut Connection::open(&self.settings).await?, database, table).await
     }
 
+    /// Handles a table map event, which assigns an id to a table for the row events that follow.
     pub(super) async fn map_table(&mut self, body: &[u8]) -> Result<()> {
         let map = TableMap::read(body).ok_or_else(malformed)?;
         let mapped = match self.definitions.get(map.definition) {
@@ -40,6 +41,7 @@ impl Stream {
                 mapped
             }
         };
+
         self.repairs.note_table_map(&map, || map.encodings(&self.charsets, self.binlog.is_mariadb()));
         self.tables.retain(|(id, _)| *id != map.id);
         self.tables.push((map.id, mapped));
@@ -64,6 +66,7 @@ impl Stream {
         {
             return Ok(stored.clone());
         }
+
         self.pending_ddl.scan(&self.committed, end, charsets, &self.settings).await?;
         self.pending_ddl.advance(&self.binlog.end);
         let definition = self.pending_ddl.reconcile(&name, stored.clone(), current, fits)?;
@@ -73,7 +76,8 @@ impl Stream {
         Ok(definition)
     }
 
-    /// Returns `None` for a sequence. The catalog may be newer than the event, so it only adds what the binlog and the history lack.
+    /// Builds the description of a captured table, or returns `None` for a sequence. The catalog may be newer than the
+    /// event, so the catalog only adds what the binlog and the history lack.
     async fn describe(&mut self, map: &TableMap<'_>) -> Result<Option<Mapped>> {
         let (mut connection, is_mariadb) =
             (Connection::open(&self.settings).await?, self.binlog.is_mariadb());
@@ -87,6 +91,7 @@ impl Stream {
         }
         let end = Position::newest(&mut connection).await?;
         connection.close().await;
+
         let known =
             if map.has_names() { Arc::default() } else { self.definition(map, current, &end).await? };
         if !map.has_names() && known.columns.is_empty() {
@@ -101,6 +106,7 @@ impl Stream {
         if !map.has_names() && !known.has_primary_key() {
             use_unique_key(&mut columns, &known, &current_columns);
         }
+
         for (column, known) in columns.iter_mut().zip(&known.columns) {
             column.kind = match known.family.as_deref() {
                 Some("uuid") => Type::Uuid,
@@ -110,6 +116,9 @@ impl Stream {
                 _ => continue,
             };
         }
+
+        // Defaults come only from the catalog, and so do the types that the binlog shows as plain bytes if no history
+        // has them.
         let knows_types = !map.has_names() && known.has_types();
         for current in current_columns {
             let Some(column) = columns.iter_mut().find(|column| column.name == current.name) else {
@@ -125,11 +134,11 @@ impl Stream {
                 }
                 _ => {}
             }
-            (column.default, column.has_computed_time) = (
-                current.default,
-                current.has_computed_time && matches!(column.kind, Type::DateTime(_) | Type::Timestamp),
-            );
+            column.default = current.default;
+            column.has_computed_time =
+                current.has_computed_time && matches!(column.kind, Type::DateTime(_) | Type::Timestamp);
         }
+
         let mut code_pages = Vec::new();
         for column in &columns {
             code_pages.push(self.code_page(&column.kind).await?);
@@ -150,11 +159,13 @@ impl Stream {
     }
 }
 
-/// Lets a unique key of NOT NULL columns stand in for the primary key. It prefers the one that the server uses now, as a snapshot does.
+/// Lets a unique key of NOT NULL columns stand in for the primary key. The key that the server uses now is preferred,
+/// as in a snapshot.
 fn use_unique_key(columns: &mut [Column], known: &TableDefinition, current: &[Column]) {
     let mut preferred: Vec<_> = current.iter().filter(|column| column.key.is_some()).collect();
     preferred.sort_by_key(|column| column.key);
     let preferred: Vec<_> = preferred.into_iter().map(|column| column.name.clone()).collect();
+
     // MariaDB indexes a long column by its hash.
     let is_usable = |name: &String| {
         columns.iter().zip(&known.columns).any(|(column, known)| {

@@ -161,7 +161,9 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn name(&mut self, name: &str) -> String {
         let is_plain = !RESERVED.contains(&name)
-            && name.chars().all(|one| !one.is_ascii() || one.is_alphanumeric() || "$_".contains(one));
+            && name.chars().all(|character| {
+                !character.is_ascii() || character.is_alphanumeric() || "$_".contains(character)
+            });
         match self.random.below(4) {
             0..3 if is_plain => name.to_owned(),
             _ if self.has_ansi_quotes => format!("\"{}\"", name.replace('"', "\"\"")),

@@ -103,7 +103,9 @@ async fn changes_are_chosen_by_their_gtid_source() {
     for setting in
         [("gtid.source.includes", "0"), ("gtid.source.includes", "0-77-1"), ("gtid.source.excludes", "9-.*")]
     {
-        for mut database in Database::both().await.into_iter().filter(|one| one.connection.is_mariadb) {
+        for mut database in
+            Database::both().await.into_iter().filter(|database| database.connection.is_mariadb)
+        {
             database.run("CREATE TABLE t (n INT); SET server_id = 77").await;
             let mut task = database.start(&[setting]).await.unwrap();
             database.run("SET gtid_domain_id = 9; INSERT INTO t VALUES (1); SET gtid_domain_id = 0; INSERT INTO t VALUES (2)").await;

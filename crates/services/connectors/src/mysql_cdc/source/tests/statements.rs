@@ -227,7 +227,9 @@ async fn if_not_exists_applies_to_a_key_apart_from_its_column() {
         ("x INT", "ADD IF NOT EXISTS x INT KEY", "{x=2}"),
         ("PRIMARY KEY (a)", "DROP PRIMARY KEY, ADD IF NOT EXISTS x INT KEY", "null"),
     ] {
-        for database in Database::without_names().await.into_iter().filter(|one| one.connection.is_mariadb) {
+        for database in
+            Database::without_names().await.into_iter().filter(|database| database.connection.is_mariadb)
+        {
             let after = format!("ALTER TABLE t {change}; INSERT INTO t VALUES (1, 2); DROP TABLE t");
             check(
                 database,
