@@ -7,7 +7,7 @@
 //! stream.rs ──── WAL from that LSN ────┘   columns.rs
 //!   replication_connection.rs, pgoutput.rs
 //! ```
-//! The envelope, table selection, heartbeats and signals are in `common/cdc`.
+//! Start reading at `source.rs`. The envelope, table selection, heartbeats and signals are in `common/cdc`.
 //!
 //! Invariant: only the last record of a transaction carries an offset. After a crash, a partly delivered
 //! transaction is repeated whole, and none is skipped.

@@ -1,4 +1,4 @@
-//! The SQL connection beside the replication connection: it describes tables, and manages the publication.
+//! The SQL connection beside the replication connection, which describes tables and manages the publication.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio_postgres::error::SqlState;
 use super::columns::SqlType;
 use super::config::Settings;
 use super::pgoutput::Relation;
-use super::table::{Described, Table};
+use super::table::{ColumnDescription, Table};
 use crate::common::cdc::config::SnapshotMode;
 use crate::common::cdc::include_exclude::SNAPSHOT_ADVICE;
 use crate::common::cdc::table_watch::{Resnapshot, TableName, also};
@@ -19,19 +19,20 @@ use crate::common::postgres::{failed as postgres_failed, open as open_postgres};
 /// A table's OID, schema and name.
 pub(super) type Listed = (u32, String, String);
 
-/// Whether the table `c` and its partitions can be published without breaking their updates, and have the key in their deletes.
+/// An SQL condition: whether the table `c` and its partitions can be published without breaking their updates, and
+/// have the key in their deletes.
 const HAS_IDENTITY: &str = "NOT EXISTS (SELECT FROM pg_class l \
     WHERE l.oid = ANY(ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)) || c.oid) AND l.relkind = 'r' AND l.relreplident <> 'f' \
     AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = l.oid AND i.indimmediate AND (l.relreplident = 'd' AND i.indisprimary \
     OR l.relreplident = 'i' AND i.indisreplident \
     AND (i.indisprimary OR NOT EXISTS (SELECT FROM pg_index p WHERE p.indrelid = l.oid AND p.indisprimary)))))";
 
-/// The tables that the statement in a finding adds to the publication.
+/// The most tables that the statement in a finding adds to the publication.
 const ADDED_TABLES_MAX: usize = 10;
 
 struct Unpublished {
     name: TableName,
-    /// Its name in a statement.
+    /// The table's qualified name, quoted for SQL.
     path: String,
     had_rows: bool,
 }
@@ -57,7 +58,7 @@ impl Session {
                        SET TimeZone='UTC'; SET lc_monetary='C'";
         client.batch_execute(session).await.map_err(|error| postgres_failed("open a session", &error))?;
         if settings.selection.has_table_topics {
-            // A read that a policy would filter fails instead.
+            // With row security off, a read that a policy would filter fails instead of missing rows.
             let set = client.batch_execute("SET row_security = off").await;
             set.map_err(|error| postgres_failed("open a session", &error))?;
         }
@@ -101,7 +102,8 @@ impl Session {
             .collect())
     }
 
-    /// The chosen partitioned tables whose partitions are all among `tables`. Publishing them includes future partitions.
+    /// Returns the chosen partitioned tables whose partitions are all among `tables`. Publishing such a table includes
+    /// its future partitions.
     pub(super) async fn complete_parents(&self, tables: &[Listed]) -> Result<Vec<Listed>> {
         let sql = "SELECT c.oid, n.nspname::text, c.relname::text, \
                    NOT EXISTS (SELECT FROM pg_partition_tree(c.oid) WHERE isleaf AND relid::oid <> ALL($1)) \
@@ -153,7 +155,8 @@ impl Session {
         Ok(())
     }
 
-    /// Warns of them, and takes them out of a publication that the connector maintains.
+    /// Warns of the tables without a usable replica identity, and takes them out of a publication that the connector
+    /// maintains.
     async fn leave_out_tables_without_identity(&mut self) -> Result<()> {
         for table in self.tables_where(&format!("NOT {HAS_IDENTITY}")).await? {
             let warnings = self.settings.selection.warnings_until_repair(&table.1, &table.2);
@@ -165,10 +168,11 @@ impl Session {
                 &name,
                 "it is not captured, because its replica identity is neither a primary key nor FULL. Add a primary key, which SQL needs too, or exclude the table",
             );
+
             if self.settings.publish == "filtered" {
                 let sql =
                     format!("ALTER PUBLICATION {} DROP TABLE {name}", quote(&self.settings.publication));
-                // It fails if the table was never published.
+                // The statement fails if the table was never published, which is harmless.
                 if let Err(error) = self.client.batch_execute(&sql).await {
                     tracing::debug!(%error, "{name} was not dropped from the publication");
                 }
@@ -187,6 +191,7 @@ impl Session {
         Ok(())
     }
 
+    /// Creates or alters the publication for these tables, as `publication.autocreate.mode` allows.
     async fn publish_tables(&mut self, mut tables: Vec<Listed>, continues: bool) -> Result<()> {
         super::replica_identity::apply(self, &tables).await?;
         let name = self.settings.publication.clone();
@@ -201,10 +206,9 @@ impl Session {
                 "publish.via.partition.root is set, but the publication {name} exists without publish_via_partition_root; alter it, or choose another publication.name"
             )));
         }
-        let (known, options) = (
-            is_via_root.is_some(),
-            if self.settings.via_root { " WITH (publish_via_partition_root)" } else { "" },
-        );
+
+        let known = is_via_root.is_some();
+        let options = if self.settings.via_root { " WITH (publish_via_partition_root)" } else { "" };
         if known && self.settings.publish != "filtered" {
             return self.report_unpublished(&tables).await;
         }
@@ -233,11 +237,13 @@ impl Session {
             }
             _ => format!("CREATE PUBLICATION {quoted} FOR ALL TABLES{options}"),
         };
+
         match self.client.batch_execute(&sql).await {
             // An administrator has created the publication. A table that it lacks becomes a finding.
             Err(error) if known && is_own && error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {}
             published => published.map_err(failed)?,
         }
+
         // The new publication decides whether partitions are listed, or their roots.
         let tables = self.tables().await?;
         self.report_unpublished(&tables).await
@@ -276,22 +282,26 @@ impl Session {
         self.settings.publish == "filtered" || self.settings.selection.lists_tables()
     }
 
-    /// Handles tables that were created or replaced while the connector runs. It needs [`Self::chooses_tables`].
+    /// Handles tables that were created or replaced while the connector runs. Call this only if
+    /// [`Self::chooses_tables`] holds.
     pub(super) async fn follow_publication(&mut self) -> Result<()> {
         if self.settings.selection.has_table_topics {
             self.leave_out_tables_without_identity().await?;
             self.warn_of_generated_columns().await?;
         }
+
         let tables = self.tables().await?;
         let mut unpublished = self.unpublished(&tables).await?;
         if unpublished.iter().any(|table| !self.reported.contains(&table.path)) {
             self.publish_tables(tables.clone(), true).await?;
-            // A root may have replaced its partitions. A table that is newer than the attempt has yet to get one.
+            // The tables are listed again, because a root may have replaced its partitions. A table that is newer than
+            // this attempt to publish is left to the next attempt.
             let attempted = HashSet::<u32>::from_iter(tables.iter().map(|(oid, ..)| *oid));
             let mut current = self.tables().await?;
             current.retain(|(oid, ..)| attempted.contains(oid));
             unpublished = self.unpublished(&current).await?;
         }
+
         let selection = &self.settings.selection;
         let names = Vec::from_iter(tables.iter().map(|(_, schema, name)| format!("{schema}.{name}")));
         let gone = selection.check_entries(&names);
@@ -357,7 +367,7 @@ impl Session {
         Ok(table)
     }
 
-    /// Describes a table from a Relation message. What that omits comes from the catalog, which may be newer.
+    /// Describes a table from a Relation message. What the message omits comes from the catalog, which may be newer.
     pub(super) async fn follow(&mut self, relation: &Relation) -> Result<Table> {
         let columns: Vec<_> = relation
             .columns
@@ -380,14 +390,15 @@ impl Session {
         Ok(table)
     }
 
-    /// Returns the primary key as of a Relation message. The catalog no longer has it if the table was dropped.
+    /// Returns the primary key as of a Relation message. The catalog no longer has the key if the table was dropped.
     fn logged_key(&self, relation: &Relation) -> Vec<String> {
         let selection = &self.settings.selection;
         let known = selection.watch.lock().key_columns(&(relation.schema.clone(), relation.name.clone()));
         let identity = Vec::from_iter(
             relation.columns.iter().filter(|column| column.key).map(|column| column.name.clone()),
         );
-        // Only the catalog has the order of the columns.
+        // The key that is known from the catalog is preferred, because only the catalog has the order of the key's
+        // columns.
         let fits = known.iter().all(|name| identity.contains(name))
             && (!relation.has_default_identity || known.len() == identity.len());
         match (fits, relation.has_default_identity) {
@@ -397,7 +408,8 @@ impl Session {
         }
     }
 
-    /// `logged_key` applies unless the catalog has a key of that length.
+    /// Builds a table from its columns, with their constraints and defaults from the catalog. `logged_key` applies if
+    /// the catalog's key has fewer columns.
     async fn table(
         &mut self,
         table: u32,
@@ -414,6 +426,7 @@ impl Session {
         let rows = self.client.query(sql, &[&table]).await.map_err(|error| postgres_failed(&what, &error))?;
         let mut known: HashMap<String, (bool, Option<i32>, Option<String>)> =
             rows.iter().map(|row| (row.get(0), (row.get(1), row.get(2), row.get(3)))).collect();
+
         let names: HashSet<_> = columns.iter().map(|(name, ..)| name.clone()).collect();
         if let Some(earlier) = self.column_names.get(&table) {
             // The log shows a rename as one name that goes and another that comes.
@@ -427,10 +440,11 @@ impl Session {
             }
         }
         self.column_names.insert(table, names);
+
         let mut described = Vec::with_capacity(columns.len());
         for (name, kind, modifier) in columns {
             let (required, key, default) = known.remove(&name).unwrap_or_default();
-            described.push(Described {
+            described.push(ColumnDescription {
                 kind: self.kind(kind, modifier).await?,
                 name,
                 required,
@@ -438,6 +452,7 @@ impl Session {
                 default,
             });
         }
+
         if described.iter().filter(|column| column.key.is_some()).count() < logged_key.len() {
             for column in &mut described {
                 column.key =
@@ -450,14 +465,14 @@ impl Session {
     }
 
     /// Resolves a type by its OID, including its base or element type.
-    async fn kind(&mut self, number: u32, modifier: i32) -> Result<SqlType> {
-        let mut kind = match self.types.get(&number) {
+    async fn kind(&mut self, oid: u32, modifier: i32) -> Result<SqlType> {
+        let mut kind = match self.types.get(&oid) {
             Some(kind) => kind.clone(),
             None => {
                 let sql = "SELECT t.typname::text, t.typbasetype, t.typtypmod, CASE WHEN t.typcategory = 'A' THEN t.typelem ELSE 0 END, \
                            ARRAY(SELECT enumlabel::text FROM pg_enum e WHERE e.enumtypid = t.oid ORDER BY enumsortorder) \
                            FROM pg_type t WHERE t.oid = $1";
-                let row = self.client.query_opt(sql, &[&number]).await;
+                let row = self.client.query_opt(sql, &[&oid]).await;
                 let row = row.map_err(|error| postgres_failed("read a type", &error))?;
                 let kind = match row {
                     // The type has since been dropped. Its values can still be read as text.
@@ -476,10 +491,11 @@ impl Session {
                         }
                     }
                 };
-                self.types.insert(number, kind.clone());
+                self.types.insert(oid, kind.clone());
                 kind
             }
         };
+
         if modifier >= 0 {
             kind.modifier = modifier;
             if let Some(element) = &mut kind.element {

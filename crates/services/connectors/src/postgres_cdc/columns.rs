@@ -8,7 +8,7 @@ use crate::common::cdc::types::{Decimals, POINT, named};
 use crate::common::postgres::split_array;
 use crate::common::sql_datetime::{self, Zone};
 
-/// `time.precision.mode`.
+/// The setting `time.precision.mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Times {
     Adaptive,
@@ -18,7 +18,7 @@ pub(super) enum Times {
     Iso,
 }
 
-/// `interval.handling.mode`.
+/// The setting `interval.handling.mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Durations {
     /// The setting is absent: months are lossy, because they have no fixed length.
@@ -29,7 +29,7 @@ pub(super) enum Durations {
 
 /// The settings that choose representations.
 #[derive(Clone, Debug)]
-pub(super) struct Forms {
+pub(super) struct ValueModes {
     pub(super) decimals: Decimals,
     pub(super) binary: Option<BinaryEncoding>,
     pub(super) times: Times,
@@ -64,9 +64,9 @@ enum Reader {
     PaddedText,
     Bytes,
     EncodedBytes(BinaryEncoding),
-    /// With this scale.
+    /// A decimal with this scale.
     Decimal(i32),
-    /// With the scale of each value.
+    /// A decimal with the scale of each value.
     VariableScale,
     /// Read as the inner type, after the currency sign and separators are removed.
     Money(Box<Reader>),
@@ -77,14 +77,14 @@ enum Reader {
     TimeMs,
     TimeMicros,
     ConnectTime,
-    MomentMs,
-    MomentMicros,
-    ConnectMoment,
+    TimestampMs,
+    TimestampMicros,
+    ConnectTimestamp,
     IsoDate,
     IsoTime,
     IsoTimestamp,
-    /// With this many fractional digits.
-    ZonedMoment(usize),
+    /// A timestamp with a time zone, written with this many fractional digits.
+    ZonedTimestamp(usize),
     ZonedTime,
     Duration(Durations),
     Bit,
@@ -94,17 +94,18 @@ enum Reader {
 
 /// The schema of a column's values, and how they are read.
 #[derive(Clone, Debug)]
-pub(super) struct Form {
+pub(super) struct ColumnFormat {
     pub(super) schema: Schema,
     reader: Reader,
 }
 
-impl Form {
-    pub(super) fn of(kind: &SqlType, forms: &Forms) -> Self {
+impl ColumnFormat {
+    pub(super) fn of(kind: &SqlType, forms: &ValueModes) -> Self {
         let form = |schema, reader| Self { schema, reader };
         let connect = forms.times == Times::Connect;
         // The number of fractional second digits, which defaults to 6.
         let fraction = if kind.modifier < 0 { 6 } else { kind.modifier };
+
         if let Some(element) = &kind.element {
             let of = Self::of(element, forms);
             return form(Schema::array(of.schema.optional()), Reader::Array(Box::new(of.reader)));
@@ -114,6 +115,7 @@ impl Form {
                 named(Schema::string(), "io.debezium.data.Enum").parameter("allowed", kind.labels.join(","));
             return form(schema, Reader::Text);
         }
+
         match kind.name.as_str() {
             "bool" => form(Schema::boolean(), Reader::Boolean),
             "int2" => form(Schema::int16(), Reader::Int16),
@@ -163,16 +165,16 @@ impl Form {
             }
             "time" => form(named(Schema::int64(), "io.debezium.time.MicroTime"), Reader::TimeMicros),
             "timetz" => form(named(Schema::string(), "io.debezium.time.ZonedTime"), Reader::ZonedTime),
-            "timestamp" if connect => form(Schema::timestamp(), Reader::ConnectMoment),
+            "timestamp" if connect => form(Schema::timestamp(), Reader::ConnectTimestamp),
             "timestamp" if fraction <= 3 => {
-                form(named(Schema::int64(), "io.debezium.time.Timestamp"), Reader::MomentMs)
+                form(named(Schema::int64(), "io.debezium.time.Timestamp"), Reader::TimestampMs)
             }
             "timestamp" => {
-                form(named(Schema::int64(), "io.debezium.time.MicroTimestamp"), Reader::MomentMicros)
+                form(named(Schema::int64(), "io.debezium.time.MicroTimestamp"), Reader::TimestampMicros)
             }
             "timestamptz" => form(
                 named(Schema::string(), "io.debezium.time.ZonedTimestamp"),
-                Reader::ZonedMoment(fraction as usize),
+                Reader::ZonedTimestamp(fraction as usize),
             ),
             "interval" if forms.durations == Durations::Text => {
                 form(named(Schema::string(), "io.debezium.time.Interval"), Reader::Text)
@@ -235,7 +237,7 @@ impl Form {
             | Reader::PaddedText
             | Reader::Hstore
             | Reader::EncodedBytes(_)
-            | Reader::ZonedMoment(_)
+            | Reader::ZonedTimestamp(_)
             | Reader::IsoDate
             | Reader::IsoTime
             | Reader::IsoTimestamp
@@ -245,15 +247,16 @@ impl Form {
         };
         let element = |reader: &Reader, byte: u8| match reader {
             Reader::Date | Reader::TimeMs => Some(Value::Int32(byte.into())),
-            Reader::TimeMicros | Reader::MomentMs | Reader::MomentMicros | Reader::Duration(_) => {
+            Reader::TimeMicros | Reader::TimestampMs | Reader::TimestampMicros | Reader::Duration(_) => {
                 Some(Value::Int64(byte.into()))
             }
             Reader::Boolean | Reader::Bit | Reader::VariableScale => None,
             number => number.read(&byte.to_string()),
         };
+
         let value = match &self.reader {
             Reader::Array(of) => scalar(of)
-                .map(|one| vec![one])
+                .map(|value| vec![value])
                 .or_else(|| placeholder.bytes().map(|byte| element(of, byte)).collect())
                 .map(Value::Array),
             reader => scalar(reader),
@@ -263,15 +266,15 @@ impl Form {
 
     /// Returns the zero value for a required column that is unknown, as in the key-only image of a deleted
     /// row.
-    pub(super) fn nothing(&self) -> Value {
+    pub(super) fn zero_value(&self) -> Value {
         match &self.reader {
             Reader::Boolean | Reader::Bit => Value::Boolean(false),
             Reader::Int16 => Value::Int16(0),
             Reader::Int32 | Reader::Date | Reader::TimeMs => Value::Int32(0),
             Reader::Int64
             | Reader::TimeMicros
-            | Reader::MomentMs
-            | Reader::MomentMicros
+            | Reader::TimestampMs
+            | Reader::TimestampMicros
             | Reader::Duration(_) => Value::Int64(0),
             Reader::Float32 => Value::Float32(0.0),
             Reader::Float64 => Value::Float64(0.0),
@@ -284,9 +287,9 @@ impl Form {
             Reader::VariableScale => variable(&Decimal::new(0, 0)),
             Reader::ConnectDate => Value::Date(0),
             Reader::ConnectTime => Value::Time(0),
-            Reader::ConnectMoment => Value::Timestamp(0),
+            Reader::ConnectTimestamp => Value::Timestamp(0),
             Reader::IsoDate => Value::from("1970-01-01Z"),
-            Reader::IsoTimestamp | Reader::ZonedMoment(_) => Value::from("1970-01-01T00:00:00Z"),
+            Reader::IsoTimestamp | Reader::ZonedTimestamp(_) => Value::from("1970-01-01T00:00:00Z"),
             Reader::IsoTime | Reader::ZonedTime => Value::from("00:00:00Z"),
             Reader::Array(_) => Value::Array(Vec::new()),
         }
@@ -309,7 +312,7 @@ fn variable(number: &Decimal) -> Value {
 }
 
 impl Reader {
-    /// Names the setting for values that it cannot read.
+    /// Returns advice on the setting to change when a value cannot be read.
     fn advice(&self) -> &'static str {
         match self {
             Self::Decimal(_) | Self::VariableScale => " (set decimal.handling.mode to string or double)",
@@ -322,7 +325,7 @@ impl Reader {
     }
 
     fn read(&self, text: &str) -> Option<Value> {
-        let moment = || sql_datetime::read_timestamp(text, Zone::default());
+        let timestamp = || sql_datetime::read_timestamp(text, Zone::default());
         Some(match self {
             Self::Boolean => Value::Boolean(text == "t"),
             Self::Int16 => Value::Int16(text.parse().ok()?),
@@ -347,21 +350,21 @@ impl Reader {
             Self::TimeMs => Value::Int32(i32::try_from(sql_datetime::read_time(text)? / 1000).ok()?),
             Self::TimeMicros => Value::Int64(sql_datetime::read_time(text)?),
             Self::ConnectTime => Value::Time(i32::try_from(sql_datetime::read_time(text)? / 1000).ok()?),
-            Self::MomentMs | Self::MomentMicros if text == "infinity" => {
+            Self::TimestampMs | Self::TimestampMicros if text == "infinity" => {
                 Value::Int64(sql_datetime::INFINITY_MS)
             }
-            Self::MomentMs | Self::MomentMicros if text == "-infinity" => {
+            Self::TimestampMs | Self::TimestampMicros if text == "-infinity" => {
                 Value::Int64(-9_223_372_036_832_400_000)
             }
-            Self::MomentMs => Value::Int64(sql_datetime::to_ms(moment()?)),
-            Self::MomentMicros => Value::Int64(moment()?),
-            Self::ConnectMoment => Value::Timestamp(sql_datetime::to_ms(moment()?)),
-            Self::IsoDate | Self::IsoTimestamp | Self::ZonedMoment(_) if text.ends_with("infinity") => {
+            Self::TimestampMs => Value::Int64(sql_datetime::to_ms(timestamp()?)),
+            Self::TimestampMicros => Value::Int64(timestamp()?),
+            Self::ConnectTimestamp => Value::Timestamp(sql_datetime::to_ms(timestamp()?)),
+            Self::IsoDate | Self::IsoTimestamp | Self::ZonedTimestamp(_) if text.ends_with("infinity") => {
                 Value::from(text)
             }
             Self::IsoDate | Self::IsoTimestamp if text.ends_with("BC") => return None,
             Self::IsoDate | Self::IsoTime | Self::IsoTimestamp => Value::String(text.replace(' ', "T") + "Z"),
-            Self::ZonedMoment(digits) => Value::String(sql_datetime::write_instant(moment()?, *digits)),
+            Self::ZonedTimestamp(digits) => Value::String(sql_datetime::write_instant(timestamp()?, *digits)),
             Self::ZonedTime => {
                 Value::String(sql_datetime::write_time(sql_datetime::read_zoned_time(text)?) + "Z")
             }
@@ -387,7 +390,8 @@ impl Reader {
     }
 }
 
-/// `P1Y2M3DT4H5M6.7S` in microseconds; a year has 365.25 days, and a month a twelfth of them.
+/// Converts an interval such as `P1Y2M3DT4H5M6.7S` to microseconds. A year has 365.25 days, and a month is a twelfth
+/// of a year.
 fn read_duration(text: &str) -> Option<i64> {
     const SECOND: f64 = 1e6;
     const DAY: f64 = 86_400.0 * SECOND;
@@ -395,13 +399,14 @@ fn read_duration(text: &str) -> Option<i64> {
     let sum = |text: &str, units: &[(char, f64)]| -> Option<f64> {
         let (mut sum, mut rest) = (0.0, text);
         while !rest.is_empty() {
-            let end = rest.find(|one: char| one.is_ascii_alphabetic())?;
+            let end = rest.find(|character: char| character.is_ascii_alphabetic())?;
             let (_, unit) = units.iter().find(|(name, _)| rest[end..].starts_with(*name))?;
             sum += rest[..end].parse::<f64>().ok()? * unit;
             rest = &rest[end + 1..];
         }
         Some(sum)
     };
+
     let date = sum(date, &[('Y', 365.25 * DAY), ('M', 365.25 / 12.0 * DAY), ('D', DAY)])?;
     let time = sum(time, &[('H', 3600.0 * SECOND), ('M', 60.0 * SECOND), ('S', SECOND)])?;
     Some((date + time).round() as i64)
@@ -433,6 +438,7 @@ fn read_hstore(text: &str) -> Option<Value> {
         }
         items.push(Some(item));
     }
+
     let (pairs, _) = items.as_chunks();
     let entries = pairs.iter().map(|[key, value]| Some((key.clone()?, value.clone().into())));
     Some(serde_json::Value::Object(entries.collect::<Option<_>>()?).to_string().into())
@@ -444,7 +450,7 @@ mod tests {
 
     #[test]
     fn each_type_becomes_what_debezium_makes_of_it() {
-        let forms = |decimals, times| Forms {
+        let forms = |decimals, times| ValueModes {
             decimals,
             times,
             binary: None,
@@ -452,17 +458,18 @@ mod tests {
             unavailable: "?".to_owned(),
             trims_padding: false,
         };
-        let check = |forms: &Forms, name: &str, modifier: i32, text: &str, schema: &str, expect: &str| {
-            let kind = SqlType { name: name.to_owned(), modifier, ..SqlType::default() };
-            let form = Form::of(&kind, forms);
-            let value = form.read(text).unwrap_or_else(|error| panic!("{name}: {error}"));
-            value.check(&form.schema).unwrap();
-            form.nothing().check(&form.schema).unwrap();
-            form.unavailable("?").map_or(Ok(()), |value| value.check(&form.schema)).unwrap();
-            let short =
-                form.schema.name.as_deref().and_then(|name| name.rsplit('.').next()).unwrap_or_default();
-            assert_eq!((short, value.to_string().as_str()), (schema, expect), "{name}");
-        };
+        let check =
+            |forms: &ValueModes, name: &str, modifier: i32, text: &str, schema: &str, expect: &str| {
+                let kind = SqlType { name: name.to_owned(), modifier, ..SqlType::default() };
+                let form = ColumnFormat::of(&kind, forms);
+                let value = form.read(text).unwrap_or_else(|error| panic!("{name}: {error}"));
+                value.check(&form.schema).unwrap();
+                form.zero_value().check(&form.schema).unwrap();
+                form.unavailable("?").map_or(Ok(()), |value| value.check(&form.schema)).unwrap();
+                let short =
+                    form.schema.name.as_deref().and_then(|name| name.rsplit('.').next()).unwrap_or_default();
+                assert_eq!((short, value.to_string().as_str()), (schema, expect), "{name}");
+            };
         let adaptive = forms(Decimals::Precise, Times::Adaptive);
         check(&adaptive, "numeric", (10 << 16 | 2) + 4, "7.5", "Decimal", "7.50");
         check(&adaptive, "numeric", -1, "7.5", "VariableScaleDecimal", "Struct{scale=1,value=K}");

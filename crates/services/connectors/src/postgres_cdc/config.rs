@@ -5,7 +5,7 @@ use std::time::Duration;
 use connect::config::{Config, ConfigKey, Type, Validator, Width};
 use connect::{Release, Result};
 
-use super::columns::{Durations, Forms, Times};
+use super::columns::{Durations, Times, ValueModes};
 use super::logical_message::{self, Messages};
 use super::replica_identity;
 use crate::common::cdc::config::{SnapshotMode, key, patterns};
@@ -119,8 +119,8 @@ const OWN_KEYS: &[ConfigKey] = &[
 ];
 
 fn check_slot(name: &str) -> std::result::Result<(), String> {
-    let fine = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
-    if !name.is_empty() && name.len() < 64 && name.bytes().all(fine) {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+    if !name.is_empty() && name.len() < 64 && name.bytes().all(is_allowed) {
         return Ok(());
     }
     Err("a slot name must have 1 to 63 lowercase letters, digits and underscores".to_owned())
@@ -138,11 +138,12 @@ pub(super) struct Settings {
     pub(super) publication: String,
     pub(super) via_root: bool,
     pub(super) replica_identities: Vec<replica_identity::Rule>,
+    /// The setting `publication.autocreate.mode`, in lower case.
     pub(super) publish: String,
     pub(super) snapshot: SnapshotMode,
-    pub(super) forms: Forms,
+    pub(super) forms: ValueModes,
     pub(super) batch: usize,
-    pub(super) patience: Duration,
+    pub(super) poll_interval: Duration,
     pub(super) status_interval: Duration,
     /// Whether the connector starts over when the slot no longer has its position.
     pub(super) tolerates_gap: bool,
@@ -169,10 +170,12 @@ impl Settings {
             let value = config.optional(&format!("database.{name}")).map(str::to_owned);
             address.parameters.extend(value.map(|value| (name.to_owned(), value)));
         }
+
         let mut selection = Selection::of(config, KEYS, "schema")?;
         if let Some(mode) = config.optional("truncate.handling.mode") {
             selection.skip_truncations(mode.eq_ignore_ascii_case("skip"));
         }
+
         Ok(Self {
             connector: config.originals().get("name").cloned().unwrap_or_default(),
             created_by: config.created_by(),
@@ -190,7 +193,7 @@ impl Settings {
                 "never" | "no_data" => SnapshotMode::Never,
                 _ => SnapshotMode::Initial,
             },
-            forms: Forms {
+            forms: ValueModes {
                 binary: selection.binary,
                 trims_padding: selection.has_table_topics,
                 decimals: match &*word("decimal.handling.mode") {
@@ -214,7 +217,7 @@ impl Settings {
                 unavailable: text("unavailable.value.placeholder"),
             },
             batch: config.size("max.batch.size"),
-            patience: config.millis("poll.interval.ms"),
+            poll_interval: config.millis("poll.interval.ms"),
             status_interval: config.millis("status.update.interval.ms"),
             tolerates_gap: config.boolean("slot.drop.on.stop")
                 || matches!(&*word("snapshot.mode"), "when_needed" | "always"),

@@ -45,6 +45,7 @@ impl Messages {
             ("source", (**source_info::SOURCE).clone()),
             ("message", block.clone()),
         ];
+
         Ok(Self {
             prefixes: Choice::new(config.list(KEYS[0].name), config.list(KEYS[1].name))?,
             topic: topic_name(&format!("{}.message", selection.prefix)).into(),
@@ -55,7 +56,7 @@ impl Messages {
         })
     }
 
-    /// Returns `None` if the prefix is not captured.
+    /// Returns the record for a message, or `None` if the message's prefix is not captured.
     pub(super) fn record(
         &self,
         prefix: &str,

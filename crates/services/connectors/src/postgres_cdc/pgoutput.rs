@@ -1,4 +1,4 @@
-//! Parses the messages of the `pgoutput` plugin, protocol version 1. It does no I/O.
+//! Parses the messages of the `pgoutput` plugin, protocol version 1, without any I/O.
 
 use connect::{Error, Result};
 
@@ -10,7 +10,7 @@ pub(super) struct Relation {
     pub(super) id: u32,
     pub(super) schema: String,
     pub(super) name: String,
-    /// Whether its replica identity is the primary key.
+    /// Whether the table's replica identity is its primary key.
     pub(super) has_default_identity: bool,
     pub(super) columns: Vec<RelationColumn>,
 }
@@ -18,7 +18,7 @@ pub(super) struct Relation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RelationColumn {
     pub(super) name: String,
-    /// Whether it is part of the replica identity.
+    /// Whether the column is part of the replica identity.
     pub(super) key: bool,
     pub(super) kind: u32,
     pub(super) modifier: i32,
@@ -122,7 +122,9 @@ fn read_change<'a>(reader: &mut Reader<'a>) -> Option<Change<'a>> {
         }
         b'I' => {
             let relation = reader.int()?;
-            (reader.byte()? == b'N').then_some(())?;
+            if reader.byte()? != b'N' {
+                return None;
+            }
             Change::Insert { relation, new: reader.row()? }
         }
         b'U' => {
@@ -133,12 +135,16 @@ fn read_change<'a>(reader: &mut Reader<'a>) -> Option<Change<'a>> {
                 old = Some(reader.row()?);
                 kind = reader.byte()?;
             }
-            (kind == b'N').then_some(())?;
+            if kind != b'N' {
+                return None;
+            }
             Change::Update { relation, old, new: reader.row()? }
         }
         b'D' => {
             let relation = reader.int()?;
-            matches!(reader.byte()?, b'K' | b'O').then_some(())?;
+            if !matches!(reader.byte()?, b'K' | b'O') {
+                return None;
+            }
             Change::Delete { relation, old: reader.row()? }
         }
         b'T' => {

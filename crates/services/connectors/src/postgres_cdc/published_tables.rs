@@ -1,7 +1,9 @@
-//! Notices a table that has left the publication of a connector without an include list. The server then sends nothing about it.
+//! Notices a table that has left the publication of a connector without an include list. The server then sends nothing
+//! about that table.
 //!
 //! The tables that have ever been in the publication are stored under the source partition
-//! `{"server": PREFIX, "ottla.published": true}`, as `{"tables": "[\"public.orders\"]"}`. A publication of all tables needs none.
+//! `{"server": PREFIX, "ottla.published": true}`, as `{"tables": "[\"public.orders\"]"}`. A publication of all tables
+//! needs no such list.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,13 +16,14 @@ use crate::common::cdc::offsets::SERVER;
 use crate::common::postgres::failed;
 
 const TABLES: &str = "tables";
-/// The list must fit into a record. Further tables are watched only until the next restart.
+/// The limit for the stored list, which must fit into a record. Further tables are watched only until the next
+/// restart.
 const STORED_BYTES_MAX: usize = 256 << 10;
 
 pub(super) struct PublishedTables {
     partition: Arc<OffsetMap>,
     known: BTreeSet<String>,
-    /// Those of them that were missing at the last check.
+    /// The known tables that were missing from the publication at the last check.
     missing: BTreeSet<String>,
 }
 
@@ -33,7 +36,8 @@ impl PublishedTables {
         Self { partition: Arc::new(partition), known: known.unwrap_or_default(), missing: BTreeSet::new() }
     }
 
-    /// Returns whether it has stored a new list. The worker commits that at once, so the poll must end between two transactions.
+    /// Reports the tables that have left the publication. Returns whether a new list of tables was stored. The worker
+    /// commits that list at once, so the poll must end between two transactions.
     pub(super) async fn check(&mut self, session: &Session) -> Result<bool> {
         let publication = &session.settings.publication;
         let warnings = &session.settings.selection.warnings;
@@ -43,6 +47,7 @@ impl PublishedTables {
             warnings.set_input_problem(InputProblem::Unreadable, None);
             return Ok(false);
         }
+
         let chosen = Vec::from_iter(session.tables().await?.into_iter().map(|(oid, ..)| oid));
         let sql = "SELECT format('%I.%I', n.nspname, c.relname), \
                    (n.nspname, c.relname) IN (SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $1) \
@@ -59,6 +64,7 @@ impl PublishedTables {
                 missing.insert(table);
             }
         }
+
         for table in missing.difference(&self.missing) {
             warnings.lost(
                 table,
@@ -72,6 +78,7 @@ impl PublishedTables {
         };
         warnings.set_input_problem(InputProblem::Unreadable, missing.first().map(cause));
         self.missing = missing;
+
         let text = serde_json::json!(self.known).to_string();
         let is_stored = self.known.len() > known_before && text.len() <= STORED_BYTES_MAX;
         if is_stored {

@@ -20,12 +20,14 @@ use crate::common::cdc::table_watch::TableName;
 use crate::common::postgres::failed;
 
 const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(2);
-/// With a large catalog, the pause is this many times as long as the last check.
+/// With a large catalog, the pause between checks is this many times as long as the last check took.
 const CHECK_INTERVAL_FACTOR: u32 = 50;
-/// How long streaming pauses for the transactions that write a table. Then it continues until the next check.
+/// How long streaming pauses for the transactions that write a table. After that, streaming continues until the next
+/// check.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(1);
 const WRITER_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// The position for the next WAL record may lie past the header of a page, which no stream reaches. No change fits into so few bytes.
+/// The tolerance when comparing the stream's position with the end of the WAL. The position for the next WAL record
+/// may lie past the header of a page, which no stream reaches. No change fits into so few bytes.
 const PAGE_HEADER_BYTES: u64 = 40;
 /// The [`Column::kind`] of the attribute `a`.
 const KIND: &str =
@@ -45,7 +47,8 @@ impl Repairs {
         Self { check_at: Instant::now(), catch_up_to: None, due: Vec::new(), running: None }
     }
 
-    /// Whether it has records before the next transaction. `position` is what has been streamed.
+    /// Whether a check or a repair should run before the next transaction. `position` is how far the WAL has been
+    /// streamed.
     pub(super) fn has_work(&self, position: u64) -> bool {
         self.running.is_some() || Instant::now() >= self.check_at || self.may_begin(position)
     }
@@ -62,16 +65,18 @@ impl Repairs {
     pub(super) fn follow_worker(&mut self, session: &Session) {
         if !self.is_running() && session.settings.selection.needs_check(&session.context) {
             self.catch_up_to = None;
-            self.hurry();
+            self.check_soon();
         }
     }
 
-    /// Takes a table at its first change since the log has described it.
+    /// Tells the table watch the columns with which a table is streamed. Called at the table's first change after a
+    /// Relation message.
     pub(super) async fn note_columns(&mut self, table: &Table, session: &Session) -> Result<()> {
         let selection = &session.settings.selection;
         if !selection.watch.lock().is_active() {
             return Ok(());
         }
+
         let name: TableName = (table.layout.namespace.clone(), table.layout.name.clone());
         let mut columns = Vec::from_iter(&table.logged_columns);
         columns.retain(|(column, ..)| selection.takes_column(&format!("{}.{}.{column}", name.0, name.1)));
@@ -84,13 +89,13 @@ impl Repairs {
         let rows = rows.map_err(|error| failed("read the types", &error))?;
         let streamed = columns.iter().zip(rows).map(|((column, ..), row)| (column.clone(), row.get(0)));
         if selection.watch.lock().note_streamed_columns(&name, streamed.collect()) {
-            self.hurry();
+            self.check_soon();
         }
         Ok(())
     }
 
     /// Checks the catalog at the next opportunity.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn check_soon(&mut self) {
         self.check_at = Instant::now();
     }
 
@@ -108,6 +113,7 @@ impl Repairs {
             }
             return Ok(records.unwrap_or_default());
         }
+
         if self.may_begin(position)
             && let Some(table) = self.due.pop()
         {
@@ -151,19 +157,22 @@ impl Repairs {
             self.running = Some(Box::new(Repair::probe(table)));
             return Ok(());
         }
+
         let is_quiet = await_writers(session, &table).await?;
         watch.lock().set_waiting(!is_quiet);
         if !is_quiet {
             return Ok(());
         }
-        let own = Session::open(&session.settings, session.context.clone()).await?;
-        // A read that a policy would filter fails instead.
-        own.client
+
+        let repair_session = Session::open(&session.settings, session.context.clone()).await?;
+        // With row security off, a read that a policy would filter fails instead of missing rows.
+        repair_session
+            .client
             .batch_execute("SET row_security = off")
             .await
             .map_err(|error| failed("open a session", &error))?;
         let request = Arc::new(Request::for_repair(&table));
-        match Snapshot::begin(own, None, partition.clone(), Some((request, position))).await {
+        match Snapshot::begin(repair_session, None, partition.clone(), Some((request, position))).await {
             Ok(snapshot) => self.running = Some(Box::new(Repair::new(table, snapshot))),
             Err(error) => watch.lock().repaired(&table, abandoned(error)?, false),
         }
@@ -171,8 +180,8 @@ impl Repairs {
     }
 }
 
-/// Waits for the transactions that have written to a table. One that is streamed but not yet visible, as while it waits for a
-/// synchronous standby, still has its locks. Returns false if they take too long.
+/// Waits for the transactions that have written to a table. A transaction that is streamed but not yet visible, as
+/// while it waits for a synchronous standby, still has its locks. Returns false if the wait takes too long.
 async fn await_writers(session: &Session, (schema, name): &TableName) -> Result<bool> {
     let sql = "WITH root AS (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2) \
                SELECT COALESCE(l.pid::text || l.virtualtransaction, 'prepared') FROM pg_locks l, root \
@@ -187,6 +196,7 @@ async fn await_writers(session: &Session, (schema, name): &TableName) -> Result<
             .map_err(|error| failed("read the locks", &error))?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     };
+
     let started_at = Instant::now();
     let mut awaited = writers().await?;
     while !awaited.is_empty() && started_at.elapsed() < WRITER_TIMEOUT {
@@ -215,7 +225,7 @@ pub(super) async fn observe(session: &mut Session) -> Result<bool> {
     Ok(!changed.is_empty())
 }
 
-/// Leaves out the tables that are not published.
+/// Reads the shapes of these tables from the catalog, except for the tables that are not published.
 async fn shapes(session: &Session, tables: &[Listed]) -> Result<BTreeMap<TableName, Shape>> {
     let sql = format!(
         "SELECT n.nspname::text, c.relname::text, \
@@ -237,6 +247,7 @@ async fn shapes(session: &Session, tables: &[Listed]) -> Result<BTreeMap<TableNa
     );
     let oids = Vec::from_iter(tables.iter().map(|(oid, ..)| *oid));
     let rows = session.client.query(&sql, &[&oids, &session.settings.publication]).await;
+
     let mut shapes = BTreeMap::<TableName, Shape>::new();
     for row in rows.map_err(|error| failed("read the columns", &error))? {
         let table: TableName = (row.get(0), row.get(1));

@@ -38,7 +38,8 @@ pub(super) fn rules(config: &Config) -> Result<Vec<Rule>> {
     config.list(KEY.name).iter().map(rule).collect()
 }
 
-/// Alters only the tables that differ, because that takes an exclusive lock.
+/// Sets the configured replica identities. Only the tables that differ are altered, because that takes an exclusive
+/// lock.
 pub(super) async fn apply(session: &Session, tables: &[(u32, String, String)]) -> Result<()> {
     for (oid, schema, name) in tables {
         let path = format!("{schema}.{name}");
@@ -48,6 +49,7 @@ pub(super) async fn apply(session: &Session, tables: &[(u32, String, String)]) -
         if matching.any(|other| other.state != rule.state) {
             return Err(Error::config(format!("{}: several entries match {path}", KEY.name)));
         }
+
         let failed = |error| failed(&format!("set the replica identity of {path}"), &error);
         let sql = "SELECT concat(relreplident, (SELECT c.relname FROM pg_index JOIN pg_class c ON c.oid = indexrelid \
             WHERE indrelid = $1 AND indisreplident)) FROM pg_class WHERE oid = $1";

@@ -27,7 +27,8 @@ const POSTGRES_EPOCH: i64 = 946_684_800_000_000;
 const OPTIONS: &str = "-c DateStyle=ISO -c IntervalStyle=iso_8601 -c bytea_output=hex -c extra_float_digits=1 -c TimeZone=UTC -c lc_monetary=C";
 
 const READ_BYTES: usize = 128 << 10;
-/// The pause after a short read. The server sends each change by itself, and a wake-up for each would cost more than decoding it.
+/// The pause after a short read. The server sends each change separately, and a wake-up for each would cost more than
+/// decoding the change.
 const COALESCE_TIME: Duration = Duration::from_millis(1);
 
 /// An event of the replication stream.
@@ -44,7 +45,7 @@ pub(super) enum Event {
 }
 
 /// A replication connection that is not streaming yet.
-pub(super) struct Log {
+pub(super) struct ReplicationConnection {
     socket: Box<dyn Socket>,
     received: BytesMut,
 }
@@ -57,21 +58,22 @@ fn malformed() -> Error {
     Error::retriable("the server sent a message that cannot be read")
 }
 
-impl Log {
+impl ReplicationConnection {
     /// Connects and logs in.
     pub(super) async fn open(settings: &Settings) -> Result<Self> {
         let (host, port) = settings.address.hosts.first().cloned().unwrap_or_default();
         let port = port.unwrap_or(5432);
-        let away = |why: &dyn std::fmt::Display| {
+        let unreachable_error = |why: &dyn std::fmt::Display| {
             Error::retriable(format!("cannot connect to PostgreSQL at {host}:{port}: {why}"))
         };
         let connecting = timeout(Duration::from_secs(20), TcpStream::connect((host.as_str(), port)));
         let socket = connecting
             .await
-            .map_err(|_| away(&"the server does not respond"))?
-            .map_err(|error| away(&error))?;
+            .map_err(|_| unreachable_error(&"the server does not respond"))?
+            .map_err(|error| unreachable_error(&error))?;
         let _ = socket.set_nodelay(true);
         let mut log = Self { socket: encrypted(socket, &host, settings).await?, received: BytesMut::new() };
+
         let mut message = BytesMut::new();
         let parameters = [
             ("user", settings.login.user()),
@@ -104,7 +106,7 @@ impl Log {
         Ok(Some((kind, self.received.split_to(length).freeze())))
     }
 
-    /// Waits for the next message. It is cancellation safe.
+    /// Waits for the next message. This method is cancellation safe.
     async fn receive(&mut self) -> Result<(u8, Bytes)> {
         loop {
             if let Some(message) = self.buffered()? {
@@ -129,7 +131,10 @@ impl Log {
                 b'R' if body.len() >= 4 => {}
                 _ => continue,
             }
+
             let mut answer = BytesMut::new();
+            // The codes are those of the Authentication messages: 0 is OK, 3 a clear-text password, 5 MD5, and 10 to 12
+            // are the steps of SASL.
             let written = match body.get_u32() {
                 0 => continue,
                 12 => {
@@ -199,6 +204,7 @@ impl Log {
             position & 0xffff_ffff,
             settings.publication.replace('"', "\"\"").replace('\'', "''")
         );
+
         let mut message = BytesMut::new();
         frontend::query(&sql, &mut message).map_err(|error| Error::config(error.to_string()))?;
         self.send(&message).await?;
@@ -211,21 +217,23 @@ impl Log {
                 _ => {}
             }
         }
+
         let (sender, events) = mpsc::channel(16);
-        let (applied, safe) = watch::channel(confirmed);
+        let (applied, confirmed_lsn) = watch::channel(confirmed);
         let interval = settings.status_interval.min(CONTACT_INTERVAL);
         let task = tokio::spawn(async move {
-            if let Err(error) = self.follow(&sender, safe, interval).await {
+            if let Err(error) = self.follow(&sender, confirmed_lsn, interval).await {
                 let _ = sender.send(Err(error)).await;
             }
         });
         Ok(Reader { events, batch: Default::default(), applied, task })
     }
 
+    /// Reads the stream into batches for `events`, and sends status updates, until the [`Reader`] is dropped.
     async fn follow(
         &mut self,
         events: &mpsc::Sender<Result<Vec<Event>>>,
-        mut safe: watch::Receiver<u64>,
+        mut confirmed_lsn: watch::Receiver<u64>,
         interval: Duration,
     ) -> Result<()> {
         let mut due = Instant::now() + interval;
@@ -246,9 +254,9 @@ impl Log {
                         bytes += body.len();
                         match kind {
                             b'd' => {
-                                let (event, asked) = read_event(body)?;
+                                let (event, wants_status) = read_event(body)?;
                                 waiting.extend(event);
-                                if asked {
+                                if wants_status {
                                     due = Instant::now();
                                 }
                             }
@@ -260,11 +268,12 @@ impl Log {
                         next = if self.received.starts_with(b"d") { self.buffered()? } else { None };
                     }
                 }
-                changed = safe.changed() => if changed.is_err() { return Ok(()) },
+                changed = confirmed_lsn.changed() => if changed.is_err() { return Ok(()) },
                 () = tokio::time::sleep_until(due) => {}
             }
+
             if Instant::now() >= due {
-                let position = *safe.borrow_and_update();
+                let position = *confirmed_lsn.borrow_and_update();
                 self.send(&status(position)).await?;
                 due = Instant::now() + interval;
             }
@@ -279,6 +288,7 @@ async fn encrypted(mut socket: TcpStream, host: &str, settings: &Settings) -> Re
         return Ok(Box::new(socket));
     }
     let needed = !matches!(mode, "allow" | "prefer");
+
     let mut message = BytesMut::new();
     frontend::ssl_request(&mut message);
     socket.write_all(&message).await.map_err(|error| broken(&error))?;
@@ -360,8 +370,8 @@ fn read_event(mut body: Bytes) -> Result<(Option<Event>, bool)> {
     read().map_err(|_| malformed())
 }
 
-/// Encodes a standby status update: everything before `position` is written, flushed and applied. It asks for a reply, so that an
-/// idle server can be told from one that hangs.
+/// Encodes a standby status update: everything before `position` is written, flushed and applied. The update asks for
+/// a reply, so that an idle server can be told from one that hangs.
 fn status(position: u64) -> Vec<u8> {
     let now =
         std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -377,7 +387,7 @@ fn status(position: u64) -> Vec<u8> {
     message
 }
 
-/// The server is asked for a sign of life at least so often.
+/// The longest time between two status updates, each of which asks the server for a sign of life.
 const CONTACT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The receiving end of the replication stream.
@@ -394,7 +404,7 @@ impl Reader {
         self.batch.next()
     }
 
-    /// Waits for the next batch, once the current one is empty. It is cancellation safe.
+    /// Waits for the next batch, once the current one is empty. This method is cancellation safe.
     pub(super) async fn fill(&mut self) -> Result<()> {
         let batch =
             self.events.recv().await.ok_or_else(|| Error::retriable("the replication stream has stopped"))?;

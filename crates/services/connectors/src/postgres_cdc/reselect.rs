@@ -1,6 +1,7 @@
 //! Reads the large values that an UPDATE has left out of the WAL, so that the last record of a key has the whole row.
 //!
-//! The value may be newer than the event. The change that made it so follows in the stream.
+//! The value that is read may be newer than the event. The change that made the value newer then follows in the
+//! stream.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ pub(super) struct Reselect {
 }
 
 impl Reselect {
-    /// Replaces the unchanged cells. They stay if the row, its table or a column is gone, because a later change then replaces the row.
+    /// Replaces the unchanged cells by their values in the table. The cells stay if the row, its table or a column is
+    /// gone, because a later change then replaces the row.
     pub(super) async fn complete(
         &mut self,
         session: &Session,
@@ -36,6 +38,7 @@ impl Reselect {
             await_visibility(session, transaction).await?;
             self.visible = Some(transaction);
         }
+
         let gone =
             [SqlState::UNDEFINED_TABLE, SqlState::UNDEFINED_COLUMN, SqlState::INVALID_TEXT_REPRESENTATION];
         let messages = match session.client.simple_query(&sql).await {
@@ -52,7 +55,7 @@ impl Reselect {
     }
 }
 
-/// Returns `None` if the row cannot be found by a key.
+/// Returns the query for a row's unchanged values, or `None` if the row cannot be found by a key.
 fn query(table: &Table, cells: &[Cell<'_>]) -> Option<String> {
     let condition = |index: &usize| match cells.get(*index)? {
         Cell::Text(text) => {
@@ -73,7 +76,8 @@ fn query(table: &Table, cells: &[Cell<'_>]) -> Option<String> {
     ))
 }
 
-/// A transaction is streamed before other sessions see it. It holds the lock on its id until they do.
+/// Waits until other sessions see a transaction. A transaction is streamed before they do, and holds the lock on its
+/// id until then.
 async fn await_visibility(session: &Session, transaction: i64) -> Result<()> {
     let sql = "SELECT FROM pg_locks WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock' AND transactionid::text = $1";
     let id = transaction.to_string();

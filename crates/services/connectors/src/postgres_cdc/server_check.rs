@@ -8,13 +8,14 @@ use super::catalog_and_publication::{Session, quote, table_list};
 use super::config::Settings;
 use crate::common::postgres::failed;
 
-/// Returns the statements that add them.
+/// Returns the statements that add the missing settings and privileges.
 pub(super) async fn missing_statements(config: Config) -> Result<Vec<String>> {
     let settings = Arc::new(Settings::of(&config)?);
     let session = Session::open(&settings, SourceTaskContext::default()).await?;
     let mut tables = session.tables().await?;
     tables.extend(session.complete_parents(&tables).await?);
     let oids = Vec::from_iter(tables.iter().map(|(oid, ..)| *oid));
+
     // Amazon RDS grants replication through a role.
     let sql = "SELECT current_user::text, current_setting('wal_level') = 'logical', \
                EXISTS (SELECT FROM pg_roles WHERE rolname = current_user AND (rolsuper OR rolreplication) \
@@ -26,6 +27,8 @@ pub(super) async fn missing_statements(config: Config) -> Result<Vec<String>> {
                AND NOT EXISTS (SELECT FROM pg_class WHERE oid = ANY($1) AND NOT pg_has_role(relowner, 'USAGE'))";
     let row = session.client.query_one(sql, &[&oids, &settings.publication]).await;
     let row = row.map_err(|error| failed("check the server", &error))?;
+
+    // Columns 1 to 5 of the row say which of these statements, in this order, are not needed.
     let user = quote(row.get(0));
     let listed =
         if tables.is_empty() { String::new() } else { format!(" FOR TABLE {}", table_list(&tables)) };

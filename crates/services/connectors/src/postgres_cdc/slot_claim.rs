@@ -1,7 +1,7 @@
 //! Keeps two connectors from sharing a replication slot, where each would miss the changes that the other confirms.
 //!
-//! The server marks a slot as active only while it streams, and not during a snapshot. So a connector's session also holds a shared
-//! advisory lock, whose two keys are hashes of the slot's name and of the connector's.
+//! The server marks a slot as active only while the slot streams, and not during a snapshot. So a connector's session
+//! also holds a shared advisory lock, whose two keys are hashes of the slot's name and of the connector's name.
 
 use std::time::Duration;
 
@@ -34,7 +34,8 @@ pub(super) async fn claim(session: &Session, has_offset: bool) -> Result<()> {
         let Some(process) = other_connector.or(reader) else { return Ok(()) };
         client.batch_execute("SELECT pg_advisory_unlock_all()").await.map_err(failed)?;
         if Instant::now() >= deadline {
-            // A newcomer that restarted would take the slot as soon as its owner reconnects.
+            // A new connector gets an error that is not retried, or it would take the slot as soon as the slot's owner
+            // reconnects.
             let is_newcomer = other_connector.is_some() && !has_offset;
             let kind = if is_newcomer { ErrorKind::Config } else { ErrorKind::Retriable };
             return Err(Error::new(

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use connect::{OffsetMap, Progress, Result, SourceRecord};
-use futures_core::Stream as Answer;
+use futures_core::Stream;
 use tokio_postgres::SimpleQueryMessage;
 
 use super::catalog_and_publication::{Session, quote};
@@ -17,14 +17,14 @@ use crate::common::cdc::signal::Request;
 use crate::common::postgres::failed as postgres_failed;
 
 type Rows =
-    Pin<Box<dyn Answer<Item = std::result::Result<SimpleQueryMessage, tokio_postgres::Error>> + Send>>;
+    Pin<Box<dyn Stream<Item = std::result::Result<SimpleQueryMessage, tokio_postgres::Error>> + Send>>;
 
 pub(super) struct Snapshot {
     session: Session,
     slot: Option<Slot>,
     request: Option<Arc<Request>>,
     partition: Arc<OffsetMap>,
-    /// Still to be read, the next one last.
+    /// The tables that are still to be read, with the next one last.
     tables: Vec<(u32, String, String)>,
     open: Option<(Table, Rows)>,
     origin: Origin,
@@ -38,7 +38,7 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Begins a snapshot as of the slot's creation. For an existing slot it is as of now, so that slot's
+    /// Begins a snapshot as of the slot's creation. For an existing slot the snapshot is as of now, so that slot's
     /// pending changes are delivered again. `requested` is a signal, with the position of its transaction.
     pub(super) async fn begin(
         session: Session,
@@ -57,6 +57,7 @@ impl Snapshot {
             let sql = format!("SET TRANSACTION SNAPSHOT '{exported}'");
             session.client.batch_execute(&sql).await.map_err(failed)?;
         }
+
         let mut tables = session.tables().await?;
         if let Some(request) = &request {
             request.select(&mut tables, |(_, schema, name)| format!("{schema}.{name}"));
@@ -64,11 +65,12 @@ impl Snapshot {
             tables.retain(|(_, schema, name)| session.settings.selection.snapshot.takes(schema, name));
         }
         tables.reverse();
-        let numbers: Vec<u32> = tables.iter().map(|(number, ..)| *number).collect();
-        lock(&session, &tables, &numbers).await?;
+        let oids: Vec<u32> = tables.iter().map(|(oid, ..)| *oid).collect();
+        lock(&session, &tables, &oids).await?;
+
         let sql = "SELECT COALESCE(sum(GREATEST(reltuples, 0)), 0)::int8, (extract(epoch from now()) * 1000000)::int8 \
                    FROM pg_class WHERE oid = ANY($1)";
-        let row = session.client.query_one(sql, &[&numbers]).await.map_err(failed)?;
+        let row = session.client.query_one(sql, &[&oids]).await.map_err(failed)?;
         let origin = Origin {
             server: session.settings.selection.prefix.as_str().into(),
             database: session.database.clone(),
@@ -114,10 +116,11 @@ impl Snapshot {
         if self.ended {
             return Ok(None);
         }
+
         let (batch, mut records) = (self.session.settings.batch, Vec::new());
         while records.len() < batch {
             let Some((table, rows)) = &mut self.open else {
-                let Some((number, schema, name)) = self.tables.pop() else {
+                let Some((oid, schema, name)) = self.tables.pop() else {
                     self.ended = true;
                     if let Some(mut last) = self.held.take() {
                         last.source_offset =
@@ -127,30 +130,10 @@ impl Snapshot {
                     }
                     return Ok(Some(records));
                 };
-                let table = self.session.describe(number, &schema, &name).await?;
-                let columns = self.columns(number).await?;
-                let kind = self
-                    .session
-                    .client
-                    .query_one("SELECT relkind = 'p' FROM pg_class WHERE oid = $1", &[&number])
-                    .await;
-                let is_partitioned: bool =
-                    kind.map_err(|error| postgres_failed("read the catalog", &error))?.get(0);
-                let only = if is_partitioned { "" } else { "ONLY " };
-                let whole = format!("{only}{}.{}", quote(&schema), quote(&name));
-                let from = match &self.request {
-                    Some(request) => whole + &request.filter(&schema, &name),
-                    None => {
-                        self.session.settings.selection.snapshot.subquery(&schema, &name).unwrap_or(whole)
-                    }
-                };
-                let sql = format!("SELECT {columns} FROM {from}");
-                let rows = self.session.client.simple_query_raw(&sql).await;
-                let rows = rows.map_err(|error| postgres_failed(&format!("read {schema}.{name}"), &error))?;
-                self.tally.open(&table.layout);
-                self.open = Some((table, Box::pin(rows)));
+                self.open_table(oid, &schema, &name).await?;
                 continue;
             };
+
             let next = std::future::poll_fn(|context| rows.as_mut().poll_next(context)).await;
             let row = match next.transpose().map_err(|error| postgres_failed("read the snapshot", &error))? {
                 Some(SimpleQueryMessage::Row(row)) => row,
@@ -160,6 +143,7 @@ impl Snapshot {
                     continue;
                 }
             };
+
             let cell = |index: usize| row.get(index).map_or(Cell::Null, |text| Cell::Text(text.into()));
             let cells: Vec<_> = (0..row.len()).map(cell).collect();
             let row = match table.row(&cells, &self.session.settings.forms.unavailable) {
@@ -170,6 +154,7 @@ impl Snapshot {
                     break;
                 }
             };
+
             let record = envelope::record(
                 &table.layout,
                 "r",
@@ -184,6 +169,30 @@ impl Snapshot {
             records.extend(self.held.replace(record));
         }
         Ok(Some(records))
+    }
+
+    /// Describes a table, and starts the query for its rows.
+    async fn open_table(&mut self, oid: u32, schema: &str, name: &str) -> Result<()> {
+        let table = self.session.describe(oid, schema, name).await?;
+        let columns = self.columns(oid).await?;
+
+        // ONLY leaves out the tables that inherit from this one. A partitioned table has all its rows in such tables.
+        let kind =
+            self.session.client.query_one("SELECT relkind = 'p' FROM pg_class WHERE oid = $1", &[&oid]).await;
+        let is_partitioned: bool = kind.map_err(|error| postgres_failed("read the catalog", &error))?.get(0);
+        let only = if is_partitioned { "" } else { "ONLY " };
+        let whole_table = format!("{only}{}.{}", quote(schema), quote(name));
+        let from = match &self.request {
+            Some(request) => whole_table + &request.filter(schema, name),
+            None => self.session.settings.selection.snapshot.subquery(schema, name).unwrap_or(whole_table),
+        };
+
+        let sql = format!("SELECT {columns} FROM {from}");
+        let rows = self.session.client.simple_query_raw(&sql).await;
+        let rows = rows.map_err(|error| postgres_failed(&format!("read {schema}.{name}"), &error))?;
+        self.tally.open(&table.layout);
+        self.open = Some((table, Box::pin(rows)));
+        Ok(())
     }
 
     /// Returns a table's column list, in the order of its description.
@@ -227,7 +236,9 @@ async fn lock(session: &Session, tables: &[(u32, String, String)], oids: &[u32])
         })
         .collect();
     session.client.batch_execute(&locks).await.map_err(failed)?;
-    // `pg_class` is read as of the snapshot, while the function returns the current file.
+
+    // A table may have been rewritten before the lock was taken. `pg_class` is read as of the snapshot, while
+    // `pg_relation_filenode` returns the current file.
     let sql = "SELECT relname::text FROM pg_class WHERE relkind = 'r' AND (oid = ANY($1) OR pg_partition_root(oid)::oid = ANY($1)) \
                AND relfilenode <> pg_relation_filenode(oid) LIMIT 1";
     match session.client.query_opt(sql, &[&oids]).await.map_err(failed)? {

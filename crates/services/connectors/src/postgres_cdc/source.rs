@@ -75,7 +75,7 @@ struct CaptureTask {
     /// The last position that the worker has stored.
     stored: u64,
     identity: WalIdentity,
-    /// Stored when streaming begins.
+    /// A change of the include or exclude lists since the last run, which is stored when streaming begins.
     list_change: Option<ListChange>,
 }
 
@@ -96,6 +96,8 @@ fn partition(settings: &Settings) -> OffsetMap {
 }
 
 impl CaptureTask {
+    /// Connects, prepares the publication and the slot, and returns the phase to continue in. `is_start` is false for
+    /// a reconnect.
     async fn connect(&mut self, settings: &Arc<Settings>, is_start: bool) -> Result<Phase> {
         let mut session = Session::open(settings, self.context.clone()).await?;
         if self.context.is_preview() {
@@ -107,6 +109,7 @@ impl CaptureTask {
         if settings.snapshot == SnapshotMode::InitialOnly && self.resume.is_some() {
             return Ok(Phase::Finished);
         }
+
         slot_claim::claim(&session, self.resume.is_some()).await?;
         session
             .publish(self.resume.is_some() && !(is_start && settings.snapshot == SnapshotMode::Always))
@@ -114,14 +117,17 @@ impl CaptureTask {
         let tables = session.tables().await?;
         session.remember_columns(&tables).await?;
         session.declare(&tables).await?;
-        // Before the snapshot, so that a change during it counts.
+        // The catalog is observed before the snapshot, so that a change during the snapshot is noticed.
         repairs::observe(&mut session).await?;
+
         let slot = stream::Slot::open(settings, &mut session, self.resume.as_ref()).await?;
         self.identity = slot.identity.clone();
         if !slot.resumes {
             self.stored = 0;
         }
-        // The tables of this moment count as having existed.
+
+        // This first check records which entries of the include list have a table, so that a later check notices one
+        // that is gone.
         let names = Vec::from_iter(tables.iter().map(|(_, schema, name)| format!("{schema}.{name}")));
         if session.chooses_tables() {
             settings.selection.check_entries(&names);
@@ -132,6 +138,7 @@ impl CaptureTask {
                 .selection
                 .report_gap(format_args!("the slot {} does not continue the stored offset", settings.slot));
         }
+
         let needs_snapshot = match settings.snapshot {
             SnapshotMode::Never => false,
             SnapshotMode::Always if is_start => true,
@@ -147,6 +154,7 @@ impl CaptureTask {
             }
             return self.stream(session, slot, partition(settings)).await;
         }
+
         self.resume = None;
         settings.selection.watch.lock().expect_snapshot();
         Ok(Phase::Snapshot(Box::new(Snapshot::begin(session, Some(slot), partition(settings), None).await?)))
@@ -183,6 +191,7 @@ impl CaptureTask {
                     self.context.progress(Some(snapshot.progress()));
                     return Ok(records);
                 }
+
                 self.context.progress(None);
                 let Phase::Snapshot(snapshot) = std::mem::take(&mut self.phase) else {
                     unreachable!("matched above")
@@ -221,7 +230,7 @@ impl SourceTask for CaptureTask {
         if matches!(self.phase, Phase::Snapshot(_)) {
             self.context.report_loading();
         }
-        // The worker stores only a poll's last offset.
+        // The WAL's identity goes only into a poll's last offset, because the worker stores only that one.
         if let Some(offset) = records.iter_mut().rev().find_map(|record| record.source_offset.as_mut()) {
             self.identity.add_to(offset);
             self.resume = Some(offset.clone());

@@ -12,7 +12,7 @@ use crate::common::cdc::record_layout::Layout;
 pub(super) struct Origin {
     pub(super) server: Arc<str>,
     pub(super) database: Arc<str>,
-    /// `true`, `first`, `last` or `false`.
+    /// The value of `source.snapshot`, such as `true`, `first`, `last` or `false`.
     pub(super) snapshot: &'static str,
     /// The commit time, in microseconds since the epoch.
     pub(super) micros: i64,
@@ -23,14 +23,14 @@ pub(super) struct Origin {
 }
 
 pub(super) static SOURCE: LazyLock<SchemaRef> = LazyLock::new(|| {
-    let own = [
+    let postgres_fields = [
         ("schema", Schema::string()),
         ("table", Schema::string()),
         ("txId", Schema::int64().optional()),
         ("lsn", Schema::int64().optional()),
         ("xmin", Schema::int64().optional()),
     ];
-    Schema::structure(common_source_fields().into_iter().chain(own))
+    Schema::structure(common_source_fields().into_iter().chain(postgres_fields))
         .named("io.debezium.connector.postgresql.Source")
         .into()
 });
@@ -49,6 +49,7 @@ pub(super) fn source_in(schema: &str, table: &str, origin: &Origin) -> Result<St
         None => sequence.push_str("[null,\""),
     }
     sequence.extend([digits.format(origin.lsn), "\"]"]);
+
     let source = vec![
         Value::from(env!("CARGO_PKG_VERSION")),
         Value::from("postgresql"),

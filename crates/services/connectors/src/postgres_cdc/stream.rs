@@ -12,7 +12,7 @@ use super::config::Settings;
 use super::pgoutput::{self, Change};
 use super::published_tables::PublishedTables;
 use super::repairs::Repairs;
-use super::replication_connection::{Event, Log, Reader};
+use super::replication_connection::{Event, Reader, ReplicationConnection};
 use super::reselect::Reselect;
 use super::snapshot::Snapshot;
 use super::source_info::{self, Origin};
@@ -28,7 +28,7 @@ use crate::common::postgres::failed as postgres_failed;
 
 /// An existing replication slot, with a connection that is ready to stream from it.
 pub(super) struct Slot {
-    log: Log,
+    log: ReplicationConnection,
     settings: Arc<Settings>,
     /// Where reading begins.
     pub(super) position: u64,
@@ -37,12 +37,14 @@ pub(super) struct Slot {
     pub(super) identity: WalIdentity,
     /// Whether `position` continues an earlier offset without a gap.
     pub(super) resumes: bool,
-    /// The snapshot that was exported when the slot was created. It is valid until streaming starts.
+    /// The name of the snapshot that was exported when the slot was created. The snapshot is valid until streaming
+    /// starts.
     pub(super) snapshot: Option<String>,
 }
 
-/// Marks the offsets of a connector that never confirms a position before storing it. A slot that is ahead of such an offset was
-/// recreated or consumed elsewhere. Other offsets may trail their slot after an idle period.
+/// The field that marks the offsets of a connector that never confirms a position before storing it. A slot that is
+/// ahead of such an offset was recreated or consumed elsewhere. Other offsets may trail their slot after an idle
+/// period.
 const LEADS_SLOT: &str = "leads_slot";
 
 /// Returns the source offset that resumes at this LSN.
@@ -66,7 +68,7 @@ impl Slot {
         session: &mut Session,
         resume: Option<&OffsetMap>,
     ) -> Result<Self> {
-        let mut log = Log::open(settings).await?;
+        let mut log = ReplicationConnection::open(settings).await?;
         let identity = WalIdentity::read(&mut log).await?;
         let mismatch = match resume {
             Some(offset) => identity.mismatch(offset, &mut log).await?,
@@ -77,8 +79,10 @@ impl Slot {
                 "{reason}. Delete the connector's offsets or set snapshot.mode=when_needed to take a new snapshot"
             )).needing_reset());
         }
+
         let resume = resume.filter(|_| mismatch.is_none());
         let position = resume.and_then(super::source::position_of);
+
         let sql = "SELECT plugin::text, COALESCE(pg_wal_lsn_diff(confirmed_flush_lsn, '0/0'), 0)::int8, database::text FROM pg_replication_slots WHERE slot_name = $1";
         let what = format!("open the replication slot {}", settings.slot);
         let known = session.client.query_opt(sql, &[&settings.slot]).await;
@@ -105,6 +109,7 @@ impl Slot {
             }
             None => 0,
         };
+
         let is_ahead =
             resume.is_some_and(|offset| offset.contains_key(LEADS_SLOT)) && position < Some(confirmed);
         if is_ahead && !settings.tolerates_gap {
@@ -121,6 +126,7 @@ impl Slot {
                 settings.slot
             );
         }
+
         let resumes = position.is_some() && known.is_some() && !is_ahead;
         let position = position.unwrap_or(0).max(confirmed);
         let mut slot =
@@ -178,9 +184,9 @@ pub(super) struct Stream {
     held: Option<SourceRecord>,
     in_transaction: bool,
     /// The last position that was returned as an offset.
-    given: u64,
+    returned_lsn: u64,
     /// The position up to which the log is processed.
-    seen: u64,
+    processed_lsn: u64,
     /// The earliest time for the next offset without a record.
     idle_due: Instant,
     publication_checked: Instant,
@@ -226,8 +232,8 @@ impl Stream {
             origin,
             held: None,
             in_transaction: false,
-            given: 0,
-            seen: slot.position,
+            returned_lsn: 0,
+            processed_lsn: slot.position,
             idle_due: Instant::now(),
             publication_checked: Instant::now(),
             heard_at: Instant::now(),
@@ -237,7 +243,7 @@ impl Stream {
     /// Confirms that offsets up to this LSN are stored, so the server may discard that WAL.
     pub(super) fn stored(&mut self, position: u64) {
         // An offset from before a failover may lie beyond this server's log.
-        if position <= self.seen {
+        if position <= self.processed_lsn {
             self.log.applied(position);
         }
     }
@@ -245,17 +251,20 @@ impl Stream {
     /// Returns the next changes, or none after the poll interval.
     pub(super) async fn next(&mut self) -> Result<Vec<SourceRecord>> {
         self.repairs.follow_worker(&self.session);
-        if self.is_between_transactions() && self.repairs.has_work(self.seen) {
+        if self.is_between_transactions() && self.repairs.has_work(self.processed_lsn) {
             let was_running = self.repairs.is_running();
-            let records = Box::pin(self.repairs.next(&mut self.session, &self.partition, self.seen)).await?;
+            let records =
+                Box::pin(self.repairs.next(&mut self.session, &self.partition, self.processed_lsn)).await?;
             if was_running {
                 // The position is stored with the end of the repair, so that no earlier change is repeated after it.
-                (self.heard_at, self.idle_due) = (Instant::now(), Instant::now());
+                self.heard_at = Instant::now();
+                self.idle_due = Instant::now();
             }
             if was_running || self.repairs.is_running() {
                 return Ok(records);
             }
         }
+
         if let Some(signals) = self.signals.as_mut().filter(|_| self.requests.is_empty()) {
             self.requests.extend(signals.next().await?);
         }
@@ -263,6 +272,7 @@ impl Stream {
             self.heard_at = Instant::now();
             return Box::pin(self.requested_rows()).await;
         }
+
         if !self.in_transaction && self.publication_checked.elapsed() >= self.settings.status_interval {
             self.publication_checked = Instant::now();
             if self.session.chooses_tables() {
@@ -271,16 +281,17 @@ impl Stream {
                 return Ok(Vec::new());
             }
         }
-        let (mut records, deadline) = (Vec::new(), Instant::now() + self.settings.patience);
-        self.beat(&mut records).await?;
+
+        let (mut records, deadline) = (Vec::new(), Instant::now() + self.settings.poll_interval);
+        self.add_heartbeat(&mut records).await?;
         let limit = self.session.context.poll_records(self.settings.batch);
         while records.len() < limit && !self.is_paused() {
             if let Some(event) = self.log.buffered() {
                 let is_commit = matches!(event, Event::Commit { .. });
-                self.take(event, &mut records).await?;
+                self.apply_event(event, &mut records).await?;
                 // Under a steady load, a poll would otherwise rarely end between two transactions.
                 if is_commit
-                    && (self.repairs.has_work(self.seen)
+                    && (self.repairs.has_work(self.processed_lsn)
                         || self.settings.selection.watch.lock().has_unsaved())
                 {
                     break;
@@ -294,6 +305,7 @@ impl Stream {
             filled?;
             self.heard_at = Instant::now();
         }
+
         if records.is_empty() {
             let cause = "PostgreSQL does not respond on the replication connection";
             self.session.context.report_silence(self.heard_at.elapsed(), cause);
@@ -311,6 +323,7 @@ impl Stream {
         !self.in_transaction && !self.requests.is_empty()
     }
 
+    /// Returns the next rows of the snapshot for the first request.
     async fn requested_rows(&mut self) -> Result<Vec<SourceRecord>> {
         let request = self.requests[0].clone();
         let snapshot = match &mut self.snapshot {
@@ -322,11 +335,12 @@ impl Stream {
                     session,
                     None,
                     (*self.partition).clone(),
-                    Some((request.clone(), self.seen)),
+                    Some((request.clone(), self.processed_lsn)),
                 );
                 self.snapshot.insert(Box::new(begun.await?))
             }
         };
+
         let rows = snapshot
             .next()
             .await
@@ -334,13 +348,14 @@ impl Stream {
         self.session.context.progress(rows.is_some().then(|| snapshot.progress()));
         if rows.is_none() {
             self.requests.pop_front();
-            (self.snapshot, self.idle_due) = (None, Instant::now());
+            self.snapshot = None;
+            self.idle_due = Instant::now();
         }
         Ok(rows.unwrap_or_default())
     }
 
     /// Appends a heartbeat if one is due and the offset may advance.
-    async fn beat(&mut self, records: &mut Vec<SourceRecord>) -> Result<()> {
+    async fn add_heartbeat(&mut self, records: &mut Vec<SourceRecord>) -> Result<()> {
         if self.in_transaction || self.is_paused() || !self.heartbeat.is_due() {
             return Ok(());
         }
@@ -355,28 +370,31 @@ impl Stream {
 
     /// Gives a record between transactions the offset of everything processed so far.
     fn outside_transaction(&mut self, record: ConnectRecord) -> SourceRecord {
-        self.given = self.seen;
-        let source_offset = Some(offset(self.seen, None, self.origin.micros));
+        self.returned_lsn = self.processed_lsn;
+        let source_offset = Some(offset(self.processed_lsn, None, self.origin.micros));
         SourceRecord { record, source_partition: self.partition.clone(), source_offset }
     }
 
+    /// Holds a record back, and releases the one that was held before.
     fn hold(&mut self, record: ConnectRecord, records: &mut Vec<SourceRecord>) {
         let record = SourceRecord { record, source_partition: self.partition.clone(), source_offset: None };
         records.extend(self.held.replace(record));
     }
 
-    async fn take(&mut self, event: Event, records: &mut Vec<SourceRecord>) -> Result<()> {
+    /// Applies an event of the replication stream, and appends the records that are ready.
+    async fn apply_event(&mut self, event: Event, records: &mut Vec<SourceRecord>) -> Result<()> {
         match event {
             Event::Begin { transaction, micros } => {
                 self.in_transaction = true;
                 self.origin.transaction = Some(transaction.into());
                 self.origin.micros = micros;
             }
-            // A message outside a transaction. Its LSN is the end of its WAL record.
+            // A change outside a transaction is a logical decoding message. Its LSN is the end of its WAL record.
             Event::Change { lsn, data } if !self.in_transaction => {
-                (self.origin.lsn, self.origin.transaction, self.origin.micros) =
-                    (lsn, None, envelope::now_micros());
-                self.seen = self.seen.max(lsn);
+                self.origin.lsn = lsn;
+                self.origin.transaction = None;
+                self.origin.micros = envelope::now_micros();
+                self.processed_lsn = self.processed_lsn.max(lsn);
                 for record in self.change(pgoutput::read(&data)?).await? {
                     records.push(self.outside_transaction(record));
                 }
@@ -393,37 +411,42 @@ impl Stream {
                 }
                 self.in_transaction = false;
                 self.origin.last_commit = Some(end);
+
+                // A transaction with signals gets no offset yet, so that a restart during their snapshots reads the
+                // signals again.
                 if let Some(mut last) = self.held.take() {
                     if !self.is_paused() {
                         last.source_offset = Some(offset(end, self.origin.transaction, self.origin.micros));
-                        self.given = end;
+                        self.returned_lsn = end;
                     }
                     records.push(last);
                 }
-                self.seen = self.seen.max(end);
-                self.beat(records).await?;
+                self.processed_lsn = self.processed_lsn.max(end);
+                self.add_heartbeat(records).await?;
             }
-            Event::Idle { end } if !self.in_transaction => self.seen = self.seen.max(end),
+            Event::Idle { end } if !self.in_transaction => self.processed_lsn = self.processed_lsn.max(end),
             Event::Idle { .. } => {}
         }
         Ok(())
     }
 
-    /// An offset past WAL that produced no records. Once it is stored, the server can release that WAL.
+    /// Returns an offset past WAL that produced no records, if one is due. Once the offset is stored, the server can
+    /// release that WAL.
     pub(super) fn idle_offset(&mut self) -> Option<OffsetMap> {
         if self.in_transaction
             || self.is_paused()
-            || self.seen <= self.given
+            || self.processed_lsn <= self.returned_lsn
             || Instant::now() < self.idle_due
         {
             return None;
         }
-        (self.given, self.idle_due) = (self.seen, Instant::now() + self.settings.status_interval);
-        Some(offset(self.seen, None, self.origin.micros))
+        self.returned_lsn = self.processed_lsn;
+        self.idle_due = Instant::now() + self.settings.status_interval;
+        Some(offset(self.processed_lsn, None, self.origin.micros))
     }
 
+    /// Returns the records for one message of the output plugin.
     async fn change(&mut self, change: Change<'_>) -> Result<Vec<ConnectRecord>> {
-        let skipped = |operation: &str| self.settings.selection.skips(operation);
         let (relation, operation, old, new) = match change {
             Change::Relation(relation) => {
                 let taken = self.settings.selection.takes_table(&relation.schema, &relation.name);
@@ -431,7 +454,7 @@ impl Stream {
                 self.tables.insert(relation.id, table);
                 return Ok(Vec::new());
             }
-            Change::Truncate { relations } if !skipped("t") => {
+            Change::Truncate { relations } if !self.settings.selection.skips("t") => {
                 let tables = relations.iter().filter_map(|relation| self.tables.get(relation)?.as_ref());
                 return tables
                     .map(|table| {
@@ -449,7 +472,7 @@ impl Stream {
                 for table in relations.iter().filter_map(|relation| self.tables.get(relation)?.as_ref()) {
                     self.settings.selection.check_truncation(&table.layout.namespace, &table.layout.name)?;
                 }
-                self.repairs.hurry();
+                self.repairs.check_soon();
                 return Ok(Vec::new());
             }
             Change::Message { prefix, content } => {
@@ -460,19 +483,34 @@ impl Stream {
             Change::Update { relation, old, new } => (relation, "u", old, Some(new)),
             Change::Delete { relation, old } => (relation, "d", Some(old), None),
         };
+        self.row_change(relation, operation, old, new).await
+    }
+
+    /// Returns the records for an insert, an update or a delete in the table with the OID `relation`.
+    async fn row_change<'a>(
+        &mut self,
+        relation: u32,
+        operation: &'static str,
+        old: Option<Vec<Cell<'a>>>,
+        new: Option<Vec<Cell<'a>>>,
+    ) -> Result<Vec<ConnectRecord>> {
         let Some(Some(table)) = self.tables.get_mut(&relation) else { return Ok(Vec::new()) };
-        if skipped(operation) || self.settings.selection.leaves_out_changes(&table.layout) {
+        if self.settings.selection.skips(operation)
+            || self.settings.selection.leaves_out_changes(&table.layout)
+        {
             return Ok(Vec::new());
         }
         if !std::mem::replace(&mut table.is_used, true) {
             table.layout.declare(&self.settings.selection, &self.session.context);
             Box::pin(self.repairs.note_columns(table, &self.session)).await?;
         }
+
         table.allow_nulls(
             old.as_deref().unwrap_or_default(),
             new.as_deref().unwrap_or_default(),
             &self.settings,
         )?;
+
         let placeholder = &self.settings.forms.unavailable;
         // Take unchanged TOAST values from the old row, if it was sent.
         let mut new: Option<Vec<_>> = new.map(|new| match &old {
@@ -490,12 +528,14 @@ impl Stream {
         {
             Box::pin(self.reselect.complete(&self.session, table, self.origin.transaction, new)).await?;
         }
+
         if let (Some(old), Some(new), true) = (&old, &new, self.settings.selection.skips_unchanged)
             && table.identity_is_full
             && table.layout.all_columns(|index| old.get(index) == new.get(index))
         {
             return Ok(Vec::new());
         }
+
         let row = |cells: &Option<Vec<Cell<'_>>>| {
             cells.as_ref().map(|cells| table.row(cells, placeholder)).transpose()
         };
@@ -506,6 +546,7 @@ impl Stream {
                 return Ok(Vec::new());
             }
         };
+
         let signal = after.as_ref().filter(|_| table.layout.has_signals && operation == "c");
         self.requests.extend(signal.and_then(Request::of).map(Arc::new));
         if table.has_deferrable_key
@@ -520,6 +561,7 @@ impl Stream {
         if let Some(before) = before.as_mut().filter(|_| !table.identity_has_key) {
             before.key = None;
         }
+
         let (source, mut records) =
             (source_info::source(&table.layout, &self.origin)?, Vec::with_capacity(1));
         envelope::change(

@@ -4,38 +4,39 @@ use std::borrow::Cow;
 
 use connect::{ConnectRecord, Error, Release, Result, Value, Warnings};
 
-use super::columns::{Form, SqlType};
+use super::columns::{ColumnFormat, SqlType};
 use super::config::Settings;
 use super::source_info;
 use crate::common::cdc::record_layout::{Field, Layout, Row};
 
 /// A column as the catalog or the log describes it.
 #[derive(Clone, Debug)]
-pub(super) struct Described {
+pub(super) struct ColumnDescription {
     pub(super) name: String,
     pub(super) kind: SqlType,
     pub(super) required: bool,
-    /// Its position in the primary key.
+    /// The column's position in the primary key.
     pub(super) key: Option<i32>,
-    /// Its default, as an SQL expression.
+    /// The column's default, as an SQL expression.
     pub(super) default: Option<String>,
 }
 
 pub(super) struct Table {
     pub(super) layout: Layout,
-    columns: Vec<(Described, Form)>,
+    columns: Vec<(ColumnDescription, ColumnFormat)>,
     warnings: Warnings,
     /// Whether each column is part of the replica identity.
     pub(super) identity: Vec<bool>,
     /// Whether the replica identity covers the key. If not, the key of an old row is unknown.
     pub(super) identity_has_key: bool,
-    /// Whether it covers all captured columns.
+    /// Whether the replica identity covers all captured columns.
     pub(super) identity_is_full: bool,
     /// Whether two rows can have the same key within a transaction.
     pub(super) has_deferrable_key: bool,
-    /// The names and type OIDs and modifiers that the log has given.
+    /// The name, type OID and type modifier of each column, as the Relation message gave them.
     pub(super) logged_columns: Vec<(String, u32, i32)>,
-    /// Whether a change has been streamed with it. The log also describes a partition whose changes go to its root.
+    /// Whether a change of this table has been streamed. The log also describes a partition whose changes go to its
+    /// root.
     pub(super) is_used: bool,
 }
 
@@ -52,10 +53,11 @@ impl Table {
     pub(super) fn new(
         schema: &str,
         name: &str,
-        described: Vec<Described>,
+        described: Vec<ColumnDescription>,
         settings: &Settings,
     ) -> Result<Self> {
-        let forms: Vec<_> = described.iter().map(|column| Form::of(&column.kind, &settings.forms)).collect();
+        let forms: Vec<_> =
+            described.iter().map(|column| ColumnFormat::of(&column.kind, &settings.forms)).collect();
         let fields = described.iter().zip(&forms).map(|(column, form)| Field {
             name: &column.name,
             schema: &form.schema,
@@ -83,7 +85,8 @@ impl Table {
         })
     }
 
-    /// Makes the columns optional in which a change has a null. The catalog is newer than the log, so its NOT NULL may not apply yet.
+    /// Makes the columns optional in which a change has a null. The catalog is newer than the log, so a NOT NULL in
+    /// the catalog may not have applied to this change yet.
     pub(super) fn allow_nulls(
         &mut self,
         old: &[Cell<'_>],
@@ -119,7 +122,7 @@ impl Table {
                 Some(Cell::Unchanged) => {
                     form.unavailable(placeholder).map_err(|error| error.within(self.path(index)))
                 }
-                _ if described.required => Ok(form.nothing()),
+                _ if described.required => Ok(form.zero_value()),
                 _ => Ok(Value::Null),
             }
         };
@@ -134,7 +137,7 @@ impl Table {
             // Rows with the same substitute as their key would overwrite each other.
             None if self.layout.key.contains(&index) => return Err(error.within(self.path(index))),
             None if !described.required => (Value::Null, "it becomes null"),
-            None if described.kind.element.is_some() => (form.nothing(), "it becomes empty"),
+            None if described.kind.element.is_some() => (form.zero_value(), "it becomes empty"),
             // A zero would pass for a real value. Debezium stops here too.
             None => return Err(error.within(self.path(index))),
         };
@@ -150,6 +153,7 @@ impl Table {
         format!("{}.{}.{}", self.layout.namespace, self.layout.name, self.columns[index].0.name)
     }
 
+    /// Returns the dead letter for a row that cannot be converted, with its values as text.
     pub(super) fn as_text(&self, cells: &[Cell<'_>]) -> ConnectRecord {
         self.layout.dead_letter(|index| match cells.get(index)? {
             Cell::Text(text) => Some(text.to_string()),
@@ -158,8 +162,9 @@ impl Table {
     }
 }
 
-/// As in Debezium, a computed default such as `now()` appears as a placeholder. It lets a schema with the new column read older records.
-fn schema_default(column: &Described, form: &Form, created_by: Release) -> Option<Value> {
+/// Returns a column's default for its Connect schema. As in Debezium, a computed default such as `now()` appears as a
+/// placeholder, which lets a schema with the new column read older records.
+fn schema_default(column: &ColumnDescription, form: &ColumnFormat, created_by: Release) -> Option<Value> {
     let value = constant(column.default.as_deref()?).and_then(|text| form.read(&text).ok());
     if value.is_some() || column.key.is_some() || created_by < Release::V1_1 {
         return value;
@@ -170,7 +175,7 @@ fn schema_default(column: &Described, form: &Form, created_by: Release) -> Optio
         "timestamptz" => form.read("1970-01-01 00:00:00+00").ok(),
         "interval" => form.read("PT0S").ok(),
         "numeric" => form.read("0").ok(),
-        _ => Some(form.nothing()),
+        _ => Some(form.zero_value()),
     }
 }
 

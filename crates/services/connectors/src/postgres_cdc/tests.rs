@@ -266,7 +266,7 @@ async fn key_columns_are_patterns_and_default_to_the_primary_key() {
         .unwrap();
     let records = crate::common::testing::polled(&mut *task, 2).await.unwrap();
     assert_eq!(
-        Vec::from_iter(records.iter().map(|one| one.record.key.value.to_string())),
+        Vec::from_iter(records.iter().map(|source_record| source_record.record.key.value.to_string())),
         ["Struct{shop=2}", "Struct{id=1}"]
     );
 }

@@ -2,7 +2,7 @@
 
 use connect::{Error, OffsetMap, Result};
 
-use super::replication_connection::Log;
+use super::replication_connection::ReplicationConnection;
 use super::source::position_of;
 
 const SYSTEM: &str = "ottla.system_id";
@@ -22,7 +22,7 @@ pub(super) struct WalIdentity {
 }
 
 impl WalIdentity {
-    pub(super) async fn read(log: &mut Log) -> Result<Self> {
+    pub(super) async fn read(log: &mut ReplicationConnection) -> Result<Self> {
         let rows = log.command("IDENTIFY_SYSTEM").await?;
         let cell = |index: usize| rows.first()?.get(index)?.as_deref();
         let read = || {
@@ -43,13 +43,18 @@ impl WalIdentity {
     }
 
     /// Returns why an offset is not a position in this log or in a timeline that it continues.
-    pub(super) async fn mismatch(&self, offset: &OffsetMap, log: &mut Log) -> Result<Option<String>> {
+    pub(super) async fn mismatch(
+        &self,
+        offset: &OffsetMap,
+        log: &mut ReplicationConnection,
+    ) -> Result<Option<String>> {
         if let Some(other) = offset.get(SYSTEM).filter(|other| **other != self.system) {
             return Ok(Some(format!(
                 "the offset belongs to the database system {other}, but this is {}",
                 self.system
             )));
         }
+
         let timeline = offset.get(TIMELINE).and_then(serde_json::Value::as_u64).unwrap_or(self.timeline);
         let mut end = (timeline == self.timeline).then_some(self.end);
         if timeline < self.timeline {

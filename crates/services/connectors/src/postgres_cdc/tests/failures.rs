@@ -44,7 +44,8 @@ async fn no_row_is_lost_wherever_the_connection_drops() {
         while keys.len() < 6 {
             assert!(Instant::now() < deadline, "fault {step}: {keys:?}");
             match task.poll().await {
-                Ok(records) => keys.extend(records.iter().map(|one| one.record.key.value.to_string())),
+                Ok(records) => keys
+                    .extend(records.iter().map(|source_record| source_record.record.key.value.to_string())),
                 Err(error) => assert!(error.is_retriable(), "{error}"),
             }
         }
