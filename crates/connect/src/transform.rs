@@ -6,8 +6,8 @@
 //! transforms.mask.fields=card_no
 //! transforms.mask.predicate=paid        predicates=paid, predicates.paid.type=…
 //! ```
-//! [`TRANSFORMS`] lists the built-in ones. Most have a key and a value variant, which differ only in their
-//! [`Part`].
+//! `TRANSFORMS` lists the built-in ones. Most have a key and a value variant, which differ only in their
+//! `Part`.
 
 mod add_field;
 mod by_logical_table_router;
