@@ -124,7 +124,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
 ];
 
-/// Bounds the cache of a topic whose records keep changing their schema.
+/// The most schemas that are cached for one topic. The limit matters if a topic's records keep changing their schema.
 const WRITERS_MAX: usize = 100;
 
 pub(super) fn make(format: Kind, config: &Config) -> Result<Box<dyn Converter>> {
@@ -163,6 +163,7 @@ impl AvroEncoder {
         };
         let schema =
             data.schema.clone().map_or_else(|| values::schema_of(&data.value).map_err(schemaless), Ok)?;
+
         let wide = values::widened(&schema);
         let kind = values::kind_of(&wide, &|name| Ok(annotations::identifier(name)))?;
         let definition = avro::define(&wide, true).to_string();
@@ -182,7 +183,7 @@ impl AvroEncoder {
             .is_some_and(|schema| Arc::ptr_eq(&schema, &self.schema) || schema == self.schema)
     }
 
-    /// The Avro schema.
+    /// Returns the Avro schema as JSON text.
     pub fn definition(&self) -> &str {
         &self.definition
     }
@@ -206,7 +207,7 @@ struct Writer {
     kind: SqlType,
     registered: Arc<RegisteredSchema>,
     omits_forbidden_nulls: bool,
-    /// The schema is its subject's latest, so a value that does not fit may fit the next one.
+    /// Whether the schema is its subject's latest. If so, a value that does not fit may fit the next version.
     is_latest: bool,
 }
 
@@ -222,10 +223,10 @@ impl Writer {
 /// How the values of a Connect schema are written to one topic.
 struct Mapping {
     schema: SchemaRef,
-    /// The schema without [`values::widened`] decimals, if the subject has it from an earlier release. Values that fit
-    /// keep its id, which is part of a key's identity.
+    /// The writer for the schema without [`values::widened`] decimals, if the subject has that schema from an earlier
+    /// release. Values that fit it keep its id, because the id is part of a key's identity.
     narrow: Option<Writer>,
-    /// Resolved for the first value that needs it.
+    /// The writer for the widened schema, which is resolved for the first value that needs it.
     writer: Option<Writer>,
 }
 
@@ -235,9 +236,10 @@ struct RegistryConverter {
     types: Types,
     client: RegistryClient,
     config: Config,
-    /// By topic.
+    /// The schemas that have been written, by topic.
     writers: Mutex<HashMap<String, Vec<Mapping>>>,
-    /// By schema id and Protobuf message name. That of a JSON schema grows with the unlisted properties of its records.
+    /// The Connect schemas of the records that have been read, by schema id and Protobuf message name. The entry of a
+    /// JSON schema grows with the unlisted properties of its records.
     readers: Mutex<HashMap<(SchemaId, String), SchemaRef>>,
 }
 
@@ -246,7 +248,7 @@ fn failed(error: formats::Error) -> Error {
     let message = error.to_string();
     match error {
         formats::Error::Unavailable(_) => Error::retriable(message),
-        // Confluent's registry has the same words.
+        // The error is recognized by its text, which is the same in Confluent's registry.
         _ if message.contains("incompatible with an earlier schema") => registry_mismatch(message).with_remedy(
             "Undo the change of the schema, or adapt the topic's readers and run `ottla schema compatibility SUBJECT NONE`.",
         ),
@@ -277,6 +279,7 @@ fn subject(
 }
 
 impl RegistryConverter {
+    /// Returns the writer for a schema whose decimals are not widened, if the subject already has that schema.
     fn narrow_writer(&self, topic: &str, schema: &Schema) -> Result<Option<Writer>> {
         if values::widened(schema) == *schema {
             return Ok(None);
@@ -287,7 +290,7 @@ impl RegistryConverter {
         }
     }
 
-    /// `automatic` is the choice under `auto.register.schemas`.
+    /// Finds or registers the schema to write with. `automatic` makes the choice if `auto.register.schemas` is set.
     fn writer(
         &self,
         topic: &str,
@@ -304,6 +307,7 @@ impl RegistryConverter {
             ))),
         };
         let kind = values::kind_of(schema, &field_name)?;
+
         let choice = match (config.boolean("auto.register.schemas"), config.int("use.schema.id")) {
             (true, _) => automatic(self.define(schema)?),
             (_, id @ 0..) => SchemaChoice::Id(id as i32),
@@ -311,6 +315,7 @@ impl RegistryConverter {
             _ => SchemaChoice::Lookup(self.define(schema)?),
         };
         let is_latest = matches!(choice, SchemaChoice::Latest);
+
         let part = self.part.name();
         let subject = subject(
             config.string(&format!("{part}.subject.name.strategy")),
@@ -320,7 +325,8 @@ impl RegistryConverter {
         )
         .map_err(Error::data)?;
         let registered = match (self.client.resolve(&subject, &choice), choice) {
-            // A new field may need its default. Always declaring it would change the ids of existing schemas.
+            // If the registry refuses the schema, a new field may need its default, so all defaults are declared.
+            // Always declaring them would change the ids of existing schemas.
             (Err(formats::Error::Invalid(_)), SchemaChoice::Register(mut definition))
                 if self.format == Kind::Avro =>
             {
@@ -331,6 +337,7 @@ impl RegistryConverter {
             (result, _) => result,
         };
         let registered = registered.map_err(failed)?;
+
         if registered.definition.kind != self.format
             || !fits(&kind, &infer(&registered.codec.schema, None).map_err(registry_mismatch)?)
         {
@@ -340,7 +347,8 @@ impl RegistryConverter {
                 self.format.name()
             )));
         }
-        // A schema that is derived from the values allows their nulls.
+
+        // With `auto.register.schemas`, the schema is derived from the values, and so allows their nulls.
         let omits_forbidden_nulls = self.part == Part::Value && !config.boolean("auto.register.schemas");
         Ok(Writer { kind, registered, omits_forbidden_nulls, is_latest })
     }
@@ -363,7 +371,7 @@ impl RegistryConverter {
     fn decode(&self, bytes: Option<&Bytes>, header: Option<&[u8]>) -> Result<SchemaAndValue> {
         let Some(bytes) = bytes else { return Ok(SchemaAndValue::NULL) };
         let written = Written::look_up(&self.client, bytes, header).map_err(|error| match error {
-            // No schema can help a record that names none.
+            // A record without a schema id is bad whatever the registry has, so a restart cannot help.
             formats::Error::Invalid(reason) if parse_frame(bytes, header).is_err() => Error::data(reason),
             error => failed(error),
         })?;
@@ -376,11 +384,13 @@ impl RegistryConverter {
         let mut body = written.payload.clone();
         let message = registered.codec.message(&mut body)?;
         let key = (written.id, message.as_ref().map_or("", |message| message.full_name()).to_owned());
+
         let mut readers = self.readers.lock();
         let schema = match readers.entry(key) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(self.describe(registered, message.as_ref())?.into()),
         };
+
         let is_declared = self.types != Types::Connect;
         let value = match (message, registered.definition.kind) {
             (Some(message), _) if is_declared => protobuf_exact::read(body, &message)?,
@@ -424,6 +434,7 @@ impl Converter for RegistryConverter {
         if self.format == Kind::Protobuf && values::has_null_element(&data.value) {
             return Err(Error::data("Protobuf cannot hold a null in an array or map"));
         }
+
         let schema = data.schema.clone().map_or_else(|| values::schema_of(&data.value), Ok)?;
         let mut writers = self.writers.lock();
         let known = writers.entry(topic.to_owned()).or_default();
@@ -435,6 +446,7 @@ impl Converter for RegistryConverter {
             known.truncate(WRITERS_MAX);
         }
         let mapping = &mut known[index.unwrap_or(0)];
+
         let value = values::export(&data.value, &schema)?;
         if let Some(narrow) = &mapping.narrow
             && let Ok(record) = narrow.write(&value)
