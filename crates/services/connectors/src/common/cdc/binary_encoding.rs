@@ -33,11 +33,7 @@ impl BinaryEncoding {
         match self {
             Self::Base64 => STANDARD.encode(bytes),
             Self::UrlSafe => URL_SAFE.encode(bytes),
-            Self::Hex => bytes
-                .iter()
-                .flat_map(|byte| [byte >> 4, byte & 15])
-                .filter_map(|digit| char::from_digit(digit.into(), 16))
-                .collect(),
+            Self::Hex => hex::encode(bytes),
         }
     }
 }
