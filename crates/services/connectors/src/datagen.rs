@@ -5,8 +5,8 @@
 //!
 //! Invariant: the same seed gives the same records, even across a restart.
 
-mod regex_generator;
 mod source;
+mod text_pattern;
 mod value_generator;
 
 pub(crate) use source::PLUGIN as SOURCE;

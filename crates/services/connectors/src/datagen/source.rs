@@ -330,6 +330,60 @@ mod tests {
         }
     }
 
+    fn text_schema(pattern: &str) -> String {
+        serde_json::json!({"type": "string", "arg.properties": {"regex": pattern}}).to_string()
+    }
+
+    #[tokio::test]
+    async fn patterns_give_short_printable_text() {
+        for (pattern, expected) in [
+            (r"\d\w\s.", "[0-9][a-zA-Z0-9] [a-z]"),
+            (r"[\d\s][\wé]", "[0-9 ][a-zA-Z0-9é]"),
+            (r"[^a-z][^\d][x[^x]]", "[ -`{-~][ -/:-~][ -~]"),
+            (r"\D\W\S[\W][[:^alpha:]]\pL", "[ -~]{5}[a-zA-Z]"),
+            ("[äöü]{2}", "[äöü]{2}"),
+            ("^a$|^bc$", "a|bc"),
+            (r"\<a\>", "<a>"),
+            ("a*b+c{2,}", "a{0,5}b{1,5}c{2,7}"),
+            ("(){4000}(){4000}", ""),
+        ] {
+            let expected = regex::Regex::new(&format!("^null (?:{expected})$")).unwrap();
+            for record in records(&[("schema.string", &text_schema(pattern))], None, 200).await {
+                assert!(expected.is_match(&record), "{pattern} gives {record:?}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn the_seed_decides_the_text_of_a_pattern() {
+        let schema = text_schema(r"\w{20}");
+        let with_seed =
+            async |seed: &str| records(&[("schema.string", &schema), ("random.seed", seed)], None, 5).await;
+        assert_eq!(with_seed("1").await, with_seed("1").await);
+        assert_ne!(with_seed("1").await, with_seed("2").await);
+    }
+
+    #[test]
+    fn huge_and_invalid_patterns_are_refused() {
+        let alternatives = ["a{16000000}", "b{16000000}"].repeat(1000).join("|");
+        for pattern in
+            ["a{16777217}", "a{4294967295,}", "(a{65536}){65536}", ".{0,9999}{0,9999}", &alternatives]
+        {
+            let error = shape("schema.string", &text_schema(pattern)).err().expect(pattern);
+            assert!(error.to_string().contains("16 million characters"), "{error}");
+        }
+        let too_long =
+            r#"{"type": "string", "arg.properties": {"regex": "a*", "length": 18446744073709551615}}"#;
+        assert!(shape("schema.string", too_long).is_err());
+
+        let deep = "(".repeat(10_000) + &")".repeat(10_000);
+        for pattern in
+            ["[", "\\", "a{2,1}", "a{99999999999}", "[^ -~]", r"(?-u)\xff", "(?i:k)", r"a\b", &deep]
+        {
+            assert!(shape("schema.string", &text_schema(pattern)).is_err(), "{pattern}");
+        }
+    }
+
     #[tokio::test]
     async fn a_schema_says_what_records_are_like() {
         let schema = r#"{"type": "record", "name": "r", "fields": [

@@ -4,7 +4,7 @@ use connect::data::{Decimal, Logical};
 use connect::{Error, Result, Schema, SchemaRef, Struct, Value};
 use serde_json::Value as Json;
 
-use super::regex_generator::{self, Atom, LENGTH_MAX, Piece, literal};
+use super::text_pattern::{TextGenerator, TextPattern};
 
 /// A seeded pseudo-random number generator (SplitMix64).
 pub(super) struct SeededRng(u64);
@@ -43,7 +43,9 @@ enum Choice {
         step: i64,
         restart: Option<i64>,
     },
-    Pattern(Vec<Piece>),
+    /// A parsed `regex`. For a string, [`Choice::for_text`] turns it into `Text`.
+    Pattern(TextPattern),
+    Text(TextGenerator),
     /// The probability of true.
     Odds(f64),
 }
@@ -204,11 +206,7 @@ impl Shape {
                     .map(|index| Ok((format!("key{index}"), of.generate(rng, record_number)?)));
                 Value::map(entries.collect::<Result<Vec<_>>>()?)
             }
-            (Kind::Text, Choice::Pattern(pieces)) => {
-                let mut text = String::new();
-                regex_generator::generate(pieces, rng, &mut text);
-                Value::String(text)
-            }
+            (Kind::Text, Choice::Text(generator)) => Value::String(generator.generate(rng.next())),
             (_, Choice::Iteration { start, step, restart }) => {
                 let record_number = i64::try_from(record_number).unwrap_or(i64::MAX);
                 let record_number = restart
@@ -284,14 +282,14 @@ impl Shape {
 }
 
 impl Choice {
-    /// Applies `length`, `prefix` and `suffix`. The piece of a pattern that varies most takes up the length.
+    /// Applies `length`, `prefix` and `suffix` to the choice of a string.
     fn for_text(self, properties: &Json) -> Result<Self> {
         let [prefix, suffix] = ["prefix", "suffix"].map(|name| properties[name].as_str().unwrap_or_default());
         let has_length = !properties["length"].is_null();
-        let mut pieces = match self {
-            Self::Pattern(pieces) => pieces,
+        let mut pattern = match self {
+            Self::Pattern(pattern) => pattern,
             Self::Any if has_length || !prefix.is_empty() || !suffix.is_empty() => {
-                vec![Piece { atom: Atom::Characters(('a'..='z').collect()), least: 8, most: 15 }]
+                TextPattern::parse("[a-z]{8,15}")?
             }
             Self::Options(options) => {
                 let framed = |option: Json| {
@@ -301,22 +299,12 @@ impl Choice {
             }
             other => return Ok(other),
         };
-        let (shortest, longest) = pieces
-            .iter()
-            .fold((0, 0), |(shortest, longest), piece| (shortest + piece.least, longest + piece.most));
-        if let Some(Piece { least, most, .. }) = pieces
-            .iter_mut()
-            .filter(|piece| has_length && piece.most > piece.least)
-            .max_by_key(|piece| piece.most - piece.least)
-        {
-            let (from, end) = length(properties);
-            *least = from.saturating_sub(shortest - *least);
-            *most = end.saturating_sub(1 + longest - *most).max(*least);
+
+        if has_length {
+            let (min, end) = length(properties);
+            pattern.fit_length(min, end);
         }
-        if regex_generator::cost(&pieces) > LENGTH_MAX {
-            return Err(invalid_schema("a string may have 16 million characters"));
-        }
-        Ok(Self::Pattern([literal(prefix), pieces, literal(suffix)].concat()))
+        pattern.compile(prefix, suffix).map(Self::Text)
     }
 
     /// Reads `arg.properties`. If several constraints are given, the first in this order applies.
@@ -325,9 +313,7 @@ impl Choice {
             return Ok(Self::Options(options.clone()));
         }
         if let Some(pattern) = properties["regex"].as_str() {
-            return regex_generator::parse(pattern).map(Self::Pattern).ok_or_else(|| {
-                invalid_schema(format!("{pattern}: a pattern has characters, sets such as [a-z] or \\d, groups with |, and after each {{2}}, {{1,3}}, ?, + or *"))
-            });
+            return TextPattern::parse(pattern).map(Self::Pattern);
         }
         if let Some(odds) = properties["odds"].as_f64() {
             return Ok(Self::Odds(odds));
