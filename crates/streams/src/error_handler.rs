@@ -70,7 +70,7 @@ impl Errors {
     /// Returns the record for the dead-letter topic, if there is one.
     pub(crate) fn dead_letter(&self, failed: &Failed<'_>) -> Option<Record> {
         let letter = dead_letter(self.dead_letter_topic.as_ref()?, failed);
-        Some(shortened(letter, self.dead_letter_limit.unwrap_or(usize::MAX)))
+        Some(truncate_to_limit(letter, self.dead_letter_limit.unwrap_or(usize::MAX)))
     }
 }
 
@@ -88,6 +88,7 @@ fn dead_letter(topic: &Arc<str>, failed: &Failed<'_>) -> Record {
     record.headers = failed.headers.to_vec();
     let place = failed.record;
     let causes = causes(failed.error);
+
     for (name, value) in [
         ("exception", format!("{:?}", failed.stage)),
         ("message", failed.error.to_string()),
@@ -101,11 +102,11 @@ fn dead_letter(topic: &Arc<str>, failed: &Failed<'_>) -> Record {
     record
 }
 
-/// The header of a shortened dead letter. Its value is the size before, in bytes.
+/// The header that marks a truncated dead letter. The header's value is the size before truncation, in bytes.
 const TRUNCATED: &str = "__streams.errors.truncated";
 
 /// Truncates the largest fields of a dead letter until it fits into `limit` bytes.
-fn shortened(mut letter: Record, limit: usize) -> Record {
+fn truncate_to_limit(mut letter: Record, limit: usize) -> Record {
     /// A field of this size is kept whole, so that the letter still locates the original record.
     const FIELD_MIN: usize = 32;
     let size = |letter: &Record| client::producer::checked_size(letter, usize::MAX).unwrap_or(usize::MAX);
@@ -113,6 +114,7 @@ fn shortened(mut letter: Record, limit: usize) -> Record {
     if original <= limit {
         return letter;
     }
+
     letter = letter.header(TRUNCATED, original.to_string());
     let mut excess = size(&letter) - limit;
     let headers = letter.headers.iter_mut().map(|header| &mut header.value);
@@ -124,6 +126,7 @@ fn shortened(mut letter: Record, limit: usize) -> Record {
         field.truncate(field.len() - cut);
         excess -= cut;
     }
+
     if excess > 0 {
         // The original has too many small headers.
         letter.headers.retain(|header| header.key.starts_with(b"__streams.errors."));
@@ -131,6 +134,7 @@ fn shortened(mut letter: Record, limit: usize) -> Record {
     letter
 }
 
+/// Returns an error's message, followed by the messages of its sources.
 fn causes(error: &(dyn std::error::Error + Send + Sync)) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
@@ -142,6 +146,6 @@ fn causes(error: &(dyn std::error::Error + Send + Sync)) -> String {
 }
 
 /// Turns a message into the error type of nodes.
-pub(crate) fn because(text: impl Into<String>) -> BoxError {
+pub(crate) fn error_from_message(text: impl Into<String>) -> BoxError {
     text.into().into()
 }

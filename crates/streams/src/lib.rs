@@ -24,8 +24,13 @@
 //!                                                         ▲
 //!                                                       test_driver, runtime (a cluster)
 //! ```
-//! Invariant: a task is deterministic. Its output depends only on its input records and the times passed to
-//! it.
+//! Invariant: a task is deterministic. A task's output depends only on its input records and the times passed to the
+//! task.
+//!
+//! To read the source, begin with `processor_node`, which defines how a record flows between nodes, and `dsl`, whose
+//! operators create the nodes. Continue with `topology`, which groups nodes into sub-topologies, `task`, which runs
+//! one sub-topology for one partition, and `store`, which holds a task's state. `test_driver` runs tasks in memory,
+//! and `runtime` runs them against a cluster.
 
 mod dsl;
 mod error;

@@ -14,7 +14,7 @@ use crate::error::{BoxError, Error, RecordPlace};
 use crate::error_handler::{Failed, OnError, Stage};
 use crate::task::{Plan, State};
 
-/// A record passed between nodes. For a table it is a change, and `old` is the key's previous value.
+/// A record passed between nodes. A table's record is a change, and `old` is the key's previous value.
 #[derive(Clone, Copy)]
 pub(crate) struct Flow<'a> {
     pub(crate) key: Option<&'a dyn Any>,
@@ -69,6 +69,7 @@ impl<'a> Flow<'a> {
         Flow { value: erase(new), old: erase(old), ..self }
     }
 
+    /// Returns the record with another timestamp.
     pub(crate) fn at(self, timestamp: i64) -> Self {
         Flow { timestamp, ..self }
     }
@@ -80,6 +81,7 @@ pub(crate) struct DeferredChange {
     pub(crate) origin: usize,
     /// The node that merges both sides.
     pub(crate) join: usize,
+    /// The node of the side that the change has reached.
     pub(crate) side: usize,
     pub(crate) key: Bytes,
     /// `None` without a row, and `Some(None)` for a value that its serde writes as null.
@@ -161,8 +163,10 @@ where
 /// A node's access to its task.
 pub(crate) struct Context<'a> {
     pub(crate) plan: &'a Plan,
+    /// The task's nodes. A node's slot is empty while the node is running.
     pub(crate) nodes: &'a mut [Option<Box<dyn Node>>],
     pub(crate) state: &'a mut State,
+    /// The index of the node that is running.
     pub(crate) node: usize,
 }
 
@@ -175,7 +179,7 @@ impl Context<'_> {
     /// Forwards the record to all children, in the order in which they were added.
     pub(crate) fn forward(&mut self, flow: &Flow<'_>) -> Result<(), BoxError> {
         let plan = self.plan;
-        self.give(&plan.children[self.node], flow)
+        self.forward_to_children(&plan.children[self.node], flow)
     }
 
     /// Forwards the record to the named child only.
@@ -183,16 +187,16 @@ impl Context<'_> {
         let plan = self.plan;
         let child = plan.children[self.node].iter().find(|child| &*plan.names[**child] == name);
         let unknown = || format!("{name} is not a child of {}", plan.names[self.node]);
-        self.give(&[*child.ok_or_else(unknown)?], flow)
+        self.forward_to_children(&[*child.ok_or_else(unknown)?], flow)
     }
 
     /// Forwards the record to the n-th child only.
     pub(crate) fn forward_to_nth(&mut self, child: usize, flow: &Flow<'_>) -> Result<(), BoxError> {
         let plan = self.plan;
-        self.give(&[plan.children[self.node][child]], flow)
+        self.forward_to_children(&[plan.children[self.node][child]], flow)
     }
 
-    fn give(&mut self, children: &[usize], flow: &Flow<'_>) -> Result<(), BoxError> {
+    fn forward_to_children(&mut self, children: &[usize], flow: &Flow<'_>) -> Result<(), BoxError> {
         for (index, child) in children.iter().enumerate() {
             self.enter(*child, flow, |node, context| node.process(context, flow))?;
             if !self.state.deferred_changes.is_empty() {
@@ -219,7 +223,7 @@ impl Context<'_> {
         self.nodes[processor].is_none()
     }
 
-    /// Runs one node. An error is attributed to it unless a downstream node raised it.
+    /// Runs one node. An error is attributed to that node, unless a downstream node raised the error.
     pub(crate) fn enter(
         &mut self,
         index: usize,
@@ -230,18 +234,18 @@ impl Context<'_> {
         let mut context =
             Context { plan: self.plan, nodes: &mut *self.nodes, state: &mut *self.state, node: index };
         let result = run(&mut *node, &mut context);
-        let result = result.or_else(|error| context.failed(error, flow));
+        let result = result.or_else(|error| context.handle_error(error, flow));
         self.nodes[index] = Some(node);
         result
     }
 
-    fn failed(&mut self, error: BoxError, flow: &Flow<'_>) -> Result<(), BoxError> {
+    fn handle_error(&mut self, error: BoxError, flow: &Flow<'_>) -> Result<(), BoxError> {
         let stage = if self.plan.is_sink[self.node] { Stage::Production } else { Stage::Processing };
         self.decide(stage, error, flow.headers)
     }
 
-    /// Passes a failure to the error handler. An [`Error`] bypasses it: it was already handled, or is always
-    /// fatal.
+    /// Passes a failure to the error handler. An [`Error`] bypasses the handler, because such an error was already
+    /// handled or is always fatal.
     pub(crate) fn decide(
         &mut self,
         stage: Stage,
@@ -251,6 +255,7 @@ impl Context<'_> {
         if error.is::<Error>() {
             return Err(error);
         }
+
         let node = &self.plan.names[self.node];
         let record = &self.state.record;
         let place = RecordPlace {
@@ -271,6 +276,7 @@ impl Context<'_> {
         let response = self.state.errors.decide(&failed);
         let letter = self.state.errors.dead_letter(&failed);
         self.state.outbox.extend(letter);
+
         match response {
             OnError::Continue => {
                 self.drop_record(&error.to_string());
@@ -285,7 +291,7 @@ impl Context<'_> {
         }
     }
 
-    /// Advances the stream time of a store to a record's timestamp, and returns it.
+    /// Advances the stream time of a store to a record's timestamp, and returns the stream time.
     pub(crate) fn advance_time(&mut self, store: usize, timestamp: i64) -> i64 {
         self.state.stores[store]
             .time()
@@ -293,8 +299,8 @@ impl Context<'_> {
             .advance(timestamp)
     }
 
-    /// Returns the time up to which a record closes a store's windows, which is `delay` behind the stream time and never
-    /// decreases. It does not advance the stream time.
+    /// Returns the time up to which a record closes a store's windows. This close time is `delay` behind the stream
+    /// time and never decreases. The call does not advance the stream time.
     pub(crate) fn close_time(
         &mut self,
         store: usize,
@@ -306,8 +312,10 @@ impl Context<'_> {
         let time = store.time().expect("an operator that depends on time has such a store");
         let close_time = time.closed.unwrap_or(i64::MIN).max(time.now.max(timestamp) - delay);
         time.closed = Some(close_time);
+
         if std::mem::take(&mut time.lacks_emit_time) && emits_on_close && time.now >= 0 {
-            // Each window was emitted with the record that closed it.
+            // The commit does not say up to when final results were emitted. Each window was emitted with the record
+            // that closed it, so that time follows from the stream time.
             let emitted = time.now - delay;
             self.state.closed.entry(store.log().store.clone()).or_insert(emitted);
         }

@@ -1,4 +1,5 @@
-//! The record cache: of the updates of one key between two commits, only the last is passed on. Pure.
+//! The record cache: of the updates of one key between two commits, only the last is passed on. This module does no
+//! I/O.
 //!
 //! Invariant: records leave in the order of their last updates, and all of them before a commit.
 
@@ -10,7 +11,7 @@ use client::Record;
 /// The memory overhead of an entry, in addition to its key and value.
 const ENTRY_OVERHEAD: usize = 256;
 
-/// Holds each record with a `T` of the caller's.
+/// The latest record of each topic and key. The caller can attach a `T` to each record.
 pub(crate) struct RecordCache<T = ()> {
     /// The sequence number of the last update of each topic and key.
     updates: HashMap<(std::sync::Arc<str>, Option<Bytes>), u64>,
@@ -47,7 +48,10 @@ impl<T> RecordCache<T> {
 
     /// Removes the least recently updated record, if the cache has more than `limit` bytes.
     pub(crate) fn evict(&mut self, limit: usize) -> Option<(Record, T)> {
-        let (_, (record, extra)) = (self.size > limit).then(|| self.records.pop_first())??;
+        if self.size <= limit {
+            return None;
+        }
+        let (_, (record, extra)) = self.records.pop_first()?;
         self.updates.remove(&(record.topic.clone(), record.key.clone()));
         self.size -= size(&record);
         Some((record, extra))

@@ -70,9 +70,9 @@ pub enum StreamsState {
     Running,
     /// Shutdown was requested, and the final commit is in progress.
     PendingShutdown,
-    /// It has stopped.
+    /// The instance has stopped.
     NotRunning,
-    /// It has stopped after a failure; [`Streams::wait`] returns the error.
+    /// The instance has stopped after a failure; [`Streams::wait`] returns the error.
     Error,
 }
 
@@ -88,7 +88,7 @@ pub(crate) struct Shared {
     pub(crate) sources: Vec<String>,
     pub(crate) cluster_id: Option<String>,
     topic_limits: crate::topic_limits::TopicLimits,
-    /// The tasks and topics as last described. It signals a change of the tasks' partitions.
+    /// The tasks and topics as last described. Receivers are notified only when the tasks' partitions change.
     pub(crate) layout: watch::Sender<Arc<task_and_topic_layout::Layout>>,
     /// The ids of the topics when the instance started.
     first_topic_ids: BTreeMap<String, TopicId>,
@@ -96,7 +96,9 @@ pub(crate) struct Shared {
     provenance: base::sync::Mutex<BTreeSet<(TaskId, state_checks::Provenance)>>,
     /// The instances of the last assignment.
     pub(crate) hosts: base::sync::Mutex<assignor::Hosts>,
+    /// Samples of the keys of joined topics, which show whether their producers use the same partitioner.
     joined_keys: base::sync::Mutex<placement_check::JoinedKeys>,
+    /// Becomes true when the application is to stop.
     pub(crate) stop: watch::Sender<bool>,
     /// The message of the first fatal error.
     failed: OnceLock<String>,
@@ -155,6 +157,7 @@ impl Shared {
 pub struct Streams {
     instance: Instance,
     threads: Vec<JoinHandle<()>>,
+    /// The number of stream threads that have ended.
     ended: watch::Receiver<usize>,
 }
 
@@ -180,6 +183,7 @@ impl Streams {
         }
         #[cfg(feature = "http")]
         let listener = http_queries::listen(&mut options).await?;
+
         let process = Process::of(&options.application_dir());
         let groups = topology.subtopologies(&options.application_id, &[]);
         let has_files =
@@ -192,6 +196,8 @@ impl Streams {
                 folder.display()
             )));
         }
+
+        // Check the source topics, and create the internal topics that are missing.
         let cluster = options.connect().await?;
         let admin = Admin::of(cluster.clone());
         let topics = topic_creation::describe(&admin, &topology, &options.application_id).await?;
@@ -203,6 +209,7 @@ impl Streams {
         }
         let topic_limits = topic_creation::limits(&admin, &options, &layout).await?;
         let globals = global_tables::stores(&topology, &options).await?;
+
         let (stop, _) = watch::channel(false);
         let groups = layout.subtopologies.iter().filter(|group| !group.is_global);
         let threads = if groups.clone().next().is_none() { 0 } else { options.threads };
@@ -226,11 +233,14 @@ impl Streams {
             failed: OnceLock::new(),
             failure: base::sync::Mutex::default(),
         });
+
         let (done, ended) = watch::channel(0);
         let instance = Instance { shared, threads: Vec::new() };
         let mut started = Self { instance, threads: Vec::new(), ended };
         let shared = started.shared();
         tokio::spawn(topic_watch::run(shared.clone()));
+
+        // The global tables are restored before any stream thread starts, so that no join sees a partial table.
         if !layout.global.is_empty() {
             let reader =
                 tokio::spawn(GlobalReader::restored(shared, &layout.global).await?.run(shared.clone()));
@@ -241,29 +251,39 @@ impl Streams {
                 }
             });
         }
+
         for number in 1..=threads {
-            let (queries, asked) = tokio::sync::mpsc::unbounded_channel();
-            let worker = Worker::new(started.shared().clone(), number, asked).await?;
-            let (runtime, done) = (tokio::runtime::Handle::current(), done.clone());
-            let name = format!("{}-StreamThread-{number}", started.shared().application_id());
-            let thread = std::thread::Builder::new().name(name).spawn(move || {
-                net::panics::unwind_on_this_thread();
-                let shared = worker.shared();
-                net::suspension::enter(shared.application_id());
-                let run = std::panic::AssertUnwindSafe(|| runtime.block_on(worker.run()));
-                if let Err(panic) = std::panic::catch_unwind(run) {
-                    shared.fail(Error::panicked(&*panic));
-                }
-                done.send_modify(|ended| *ended += 1);
-            });
-            started.threads.push(thread.map_err(|error| Error::Config(format!("no thread: {error}")))?);
-            started.instance.threads.push(queries);
+            started.spawn_stream_thread(number, &done).await?;
         }
+
         #[cfg(feature = "http")]
         if let Some(listener) = listener {
             tokio::spawn(http_queries::serve(listener, started.instance.clone()));
         }
         Ok(started)
+    }
+
+    /// Starts the stream thread with this number, counted from 1. The thread increments `done` when it ends.
+    async fn spawn_stream_thread(&mut self, number: usize, done: &watch::Sender<usize>) -> Result<()> {
+        let (queries, query_receiver) = tokio::sync::mpsc::unbounded_channel();
+        let worker = Worker::new(self.shared().clone(), number, query_receiver).await?;
+
+        let (runtime, done) = (tokio::runtime::Handle::current(), done.clone());
+        let name = format!("{}-StreamThread-{number}", self.shared().application_id());
+        let thread = std::thread::Builder::new().name(name).spawn(move || {
+            net::panics::unwind_on_this_thread();
+            let shared = worker.shared();
+            net::suspension::enter(shared.application_id());
+            let run = std::panic::AssertUnwindSafe(|| runtime.block_on(worker.run()));
+            if let Err(panic) = std::panic::catch_unwind(run) {
+                shared.fail(Error::panicked(&*panic));
+            }
+            done.send_modify(|ended| *ended += 1);
+        });
+
+        self.threads.push(thread.map_err(|error| Error::Config(format!("no thread: {error}")))?);
+        self.instance.threads.push(queries);
+        Ok(())
     }
 
     fn shared(&self) -> &Arc<Shared> {
@@ -273,8 +293,8 @@ impl Streams {
     /// Returns the current state.
     pub fn state(&self) -> StreamsState {
         let failed = self.shared().failed.get().is_some();
-        let over = *self.ended.borrow() == self.threads.len();
-        match (*self.shared().stop.borrow(), over, failed) {
+        let has_ended = *self.ended.borrow() == self.threads.len();
+        match (*self.shared().stop.borrow(), has_ended, failed) {
             (true, true, true) => StreamsState::Error,
             (true, true, false) => StreamsState::NotRunning,
             (true, false, _) => StreamsState::PendingShutdown,
@@ -283,7 +303,8 @@ impl Streams {
         }
     }
 
-    /// Waits until the application has stopped, which it does by itself only after a failure.
+    /// Waits until the application has stopped. Without a call of [`close`](Self::close), it stops only after a
+    /// failure.
     ///
     /// # Errors
     /// The error that stopped the application. Further calls return its message.
@@ -299,6 +320,7 @@ impl Streams {
         let threads = self.threads.len();
         self.shared().stopped().await;
         let _ = ended.wait_for(|ended| *ended >= threads).await;
+
         global_tables::close(self.shared());
         self.shared().process.release();
         let failed = self.shared().failure.lock().take();

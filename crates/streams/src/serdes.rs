@@ -41,8 +41,9 @@ pub trait Serde<T>: Send + Sync {
         self.deserialize(topic, bytes)
     }
 
-    /// Whether a record that this serde reads or writes loses that header, because it would misdescribe the
-    /// output. By default it is forwarded, so that data which passes through unchanged stays readable.
+    /// Whether a record that this serde reads or writes loses its schema ID header, because the header would
+    /// misdescribe the output. By default the header is forwarded, so that data which passes through unchanged stays
+    /// readable.
     fn drops_schema_id_header(&self) -> bool {
         false
     }
@@ -285,7 +286,7 @@ impl<T: DefaultSerde> DefaultSerde for Option<T> {
     }
 }
 
-const TIMESTAMP: usize = 8;
+const TIMESTAMP_BYTES: usize = 8;
 
 /// A key and the start of its window: `key | start i64 |`. The end follows from the size.
 pub(crate) struct TimeWindowed<K> {
@@ -314,14 +315,14 @@ impl<K> Serde<Windowed<K>> for TimeWindowed<K> {
         bytes: &Bytes,
         header: Option<&[u8]>,
     ) -> Result<Windowed<K>, BoxError> {
-        let split = bytes.len().checked_sub(TIMESTAMP).ok_or("a windowed key without a window")?;
+        let split = bytes.len().checked_sub(TIMESTAMP_BYTES).ok_or("a windowed key without a window")?;
         let start = i64::from_be_bytes(array(&bytes[split..])?);
         let key = self.keys.deserialize_with_schema_id(topic, &bytes.slice(..split), header)?;
         Ok(Windowed { key, window: Window { start, end: start.saturating_add(self.size) } })
     }
 
     fn partitioned_by<'a>(&self, key: &'a [u8]) -> &'a [u8] {
-        &key[..key.len().saturating_sub(TIMESTAMP)]
+        &key[..key.len().saturating_sub(TIMESTAMP_BYTES)]
     }
 }
 
@@ -350,15 +351,15 @@ impl<K> Serde<Windowed<K>> for SessionWindowed<K> {
         bytes: &Bytes,
         header: Option<&[u8]>,
     ) -> Result<Windowed<K>, BoxError> {
-        let split = bytes.len().checked_sub(2 * TIMESTAMP).ok_or("a windowed key without a session")?;
-        let end = i64::from_be_bytes(array(&bytes[split..split + TIMESTAMP])?);
-        let start = i64::from_be_bytes(array(&bytes[split + TIMESTAMP..])?);
+        let split = bytes.len().checked_sub(2 * TIMESTAMP_BYTES).ok_or("a windowed key without a session")?;
+        let end = i64::from_be_bytes(array(&bytes[split..split + TIMESTAMP_BYTES])?);
+        let start = i64::from_be_bytes(array(&bytes[split + TIMESTAMP_BYTES..])?);
         let key = self.0.deserialize_with_schema_id(topic, &bytes.slice(..split), header)?;
         Ok(Windowed { key, window: Window { start, end } })
     }
 
     fn partitioned_by<'a>(&self, key: &'a [u8]) -> &'a [u8] {
-        &key[..key.len().saturating_sub(2 * TIMESTAMP)]
+        &key[..key.len().saturating_sub(2 * TIMESTAMP_BYTES)]
     }
 }
 

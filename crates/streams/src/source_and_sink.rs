@@ -9,7 +9,7 @@ use wire::schema_id::Part;
 
 use crate::dsl::consumed_and_produced::{Partitioner, Produced, TimestampExtractor, Untimed};
 use crate::error::BoxError;
-use crate::error_handler::{Stage, because};
+use crate::error_handler::{Stage, error_from_message};
 use crate::processor_node::{Context, Flow, Node, erase};
 use crate::serdes::{Serde, SerdeRef, to_bytes};
 use crate::task::{Input, Source};
@@ -24,9 +24,10 @@ pub(crate) struct TopicSource<K, V> {
 impl<K, V> TopicSource<K, V> {
     fn decode(&self, input: &Input) -> Result<(Option<K>, Option<V>), BoxError> {
         let key = deserialize(&*self.keys, input, Part::Key);
-        let key = key.map_err(|error| because(format!("the key cannot be read: {error}")))?;
+        let key = key.map_err(|error| error_from_message(format!("the key cannot be read: {error}")))?;
         let value = deserialize(&*self.values, input, Part::Value);
-        let value = value.map_err(|error| because(format!("the value cannot be read: {error}")))?;
+        let value =
+            value.map_err(|error| error_from_message(format!("the value cannot be read: {error}")))?;
         Ok((key, value))
     }
 }
@@ -45,6 +46,7 @@ impl<K: 'static, V: 'static> Source for TopicSource<K, V> {
             Ok(decoded) => decoded,
             Err(error) => return context.decide(Stage::Deserialization, error, &input.headers),
         };
+
         context.state.stream_time = context.state.stream_time.max(timestamp);
         let headers = forwarded_headers(&input.headers, &*self.keys, &*self.values);
         if headers.len() < input.headers.len() {
@@ -102,21 +104,22 @@ impl<K: 'static, V: 'static> Node for TopicSink<K, V> {
     fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
         let (key, value) = (flow.key::<K>(), flow.value::<V>());
         if flow.timestamp < 0 {
-            return Err(because(format!(
+            return Err(error_from_message(format!(
                 "the record has the invalid (negative) timestamp {}",
                 flow.timestamp
             )));
         }
+
         let topic = (self.topic)(key, value);
         let count = || (context.state.partition_count)(&topic);
         let key_bytes = to_bytes(&*self.keys, &topic, key)?;
         let mut partition = match &self.partitioner {
             Some(partitioner) => {
                 let count = count()?;
-                // The producer would wait for the partition to be added.
+                // A partition that does not exist is refused here, because the producer would wait for it to be added.
                 match partitioner(key, value, count) {
                     Some(chosen) if !(0..count).contains(&chosen) => {
-                        return Err(because(format!(
+                        return Err(error_from_message(format!(
                             "the partitioner chose {chosen}, but {topic} has {count} partitions"
                         )));
                     }
@@ -125,18 +128,23 @@ impl<K: 'static, V: 'static> Node for TopicSink<K, V> {
             }
             None => None,
         };
+
+        // The producer hashes the whole key over all partitions. Any other placement is computed here.
         if let (None, Some(bytes)) = (partition, &key_bytes) {
             let routing = key.map(|key| self.keys.routing_key(key)).transpose()?.flatten();
-            let by = routing.as_deref().unwrap_or_else(|| self.keys.partitioned_by(bytes));
-            if routing.is_some() || by.len() < bytes.len() || self.partitions_max.is_some() {
+            let partition_key = routing.as_deref().unwrap_or_else(|| self.keys.partitioned_by(bytes));
+            if routing.is_some() || partition_key.len() < bytes.len() || self.partitions_max.is_some() {
                 let count = count()?.min(self.partitions_max.unwrap_or(i32::MAX));
-                partition = Some(client::producer::partition_of_key(by, count as usize).0);
+                partition = Some(client::producer::partition_of_key(partition_key, count as usize).0);
             }
         }
+
         let value = to_bytes(&*self.values, &topic, value)?;
         let headers = forwarded_headers(flow.headers, &*self.keys, &*self.values);
         let record = outgoing(topic, partition, (key_bytes, value), flow.timestamp, &headers);
-        // Checked here, where the error handler still knows the input record and the transaction is intact.
+
+        // The record is checked here, where the error handler still knows the input record and the transaction is
+        // intact.
         let size = client::producer::checked_size(&record, context.state.max_record_size)?;
         if let Some(limits) = context.state.topic_limits.get(&*record.topic) {
             limits.check(&record, size, context.state.now)?;
@@ -173,7 +181,7 @@ fn forwarded_headers<'a, K, V>(
     }
 }
 
-/// A record for a topic; without a partition the producer chooses.
+/// Creates a record for a topic. Without a partition, the producer chooses one.
 pub(crate) fn outgoing(
     topic: Arc<str>,
     partition: Option<i32>,

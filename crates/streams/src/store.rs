@@ -35,10 +35,11 @@ use time_ordered_buffer::{SuppressBuffer, WaitingBuffer};
 use versioned::VersionedStore;
 use window::WindowStore;
 
-/// Window changelogs are retained one day longer than their store.
-pub(crate) const CHANGELOG_LAPSE: i64 = 24 * 3600 * 1000;
+/// How much longer than its store a changelog retains records: one day, in milliseconds.
+pub(crate) const CHANGELOG_EXTRA_RETENTION: i64 = 24 * 3600 * 1000;
 
-/// The store type and its retention.
+/// The store type and its retention. `by_time` adds an index for reading windows by time, and `duplicates` keeps
+/// several values per key and time. `Waiting` is the grace-period buffer of a stream-table join.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Layout {
     KeyValue,
@@ -88,17 +89,18 @@ impl Layout {
         matches!(self, Self::Window { .. } | Self::Session { .. })
     }
 
-    /// For how long the changelog must keep a record, if it [expires](Self::expires).
+    /// Returns for how long the changelog must keep a record, if the store's entries [expire](Self::expires).
     pub(crate) fn changelog_retention(&self) -> Option<i64> {
         match self {
             Self::Window { retention, .. } | Self::Session { retention, .. } => {
-                Some(retention.saturating_add(CHANGELOG_LAPSE))
+                Some(retention.saturating_add(CHANGELOG_EXTRA_RETENTION))
             }
             _ => None,
         }
     }
 
-    /// Describes the arrangement of the engine's keys. A state file can be read only with the same one.
+    /// Describes the arrangement of the engine's keys. A state file can be read only with the key format that wrote
+    /// it.
     pub(crate) fn key_format(&self) -> String {
         match *self {
             Self::KeyValue | Self::Suppress | Self::Waiting { .. } => "key-value".to_owned(),
@@ -295,8 +297,8 @@ impl StateStore {
         }
     }
 
-    /// Advances the stream time to the highest restored timestamp, but not beyond `limit`. For state whose stream
-    /// time was not committed, as that of Kafka Streams and of earlier releases.
+    /// Advances the stream time to the highest restored timestamp, but not beyond `limit`. This is for state whose
+    /// stream time was not committed, such as the state of Kafka Streams and of earlier releases.
     pub(crate) fn derive_time(&mut self, limit: i64) -> Result<()> {
         let highest = match self {
             Self::Window(store) => {
@@ -396,7 +398,7 @@ pub(crate) struct Restored {
     pub(crate) timestamp: i64,
 }
 
-/// `timestamp i64 | value |`, as Kafka's timestamped stores have it.
+/// Prefixes a value with its timestamp, as Kafka's timestamped stores do: `timestamp i64 | value |`.
 pub(crate) fn stamped(timestamp: i64, value: &[u8]) -> Bytes {
     let mut bytes = Vec::with_capacity(8 + value.len());
     bytes.extend_from_slice(&timestamp.to_be_bytes());

@@ -39,7 +39,7 @@ pub struct TaskId {
     pub partition: i32,
 }
 
-/// `0_3`, as Kafka writes it.
+/// Formats the id as Kafka Streams does, such as `0_3`.
 impl fmt::Display for TaskId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}_{}", self.subtopology, self.partition)
@@ -103,7 +103,7 @@ impl Plan {
 pub(crate) enum Resource {
     Node(usize),
     Store(String),
-    /// `None` if the topic is chosen per record.
+    /// A topic that a sink writes; `None` if the topic is chosen per record.
     Topic(Option<String>),
 }
 
@@ -114,9 +114,10 @@ pub(crate) struct Current {
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     pub(crate) timestamp: i64,
-    /// The timestamp in its topic, whatever the extractor has returned.
+    /// The record's timestamp in its topic, whatever the extractor has returned.
     pub(crate) log_timestamp: i64,
-    /// Its headers, if the source has dropped a schema id from them. A dead letter is unreadable without it.
+    /// The record's original headers, if the source has dropped a schema id header. A dead letter is unreadable
+    /// without that header.
     pub(crate) original_headers: Option<Arc<[RecordHeader]>>,
     pub(crate) key: Option<Bytes>,
     pub(crate) value: Option<Bytes>,
@@ -148,6 +149,7 @@ pub enum PunctuationType {
     WallClockTime,
 }
 
+/// A scheduled punctuation. `at` is the time at which it is next due.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Schedule {
     pub(crate) node: usize,
@@ -183,11 +185,11 @@ pub(crate) struct State {
     pub(crate) validates_timestamps: bool,
     /// Records dropped from closed windows since the last report.
     pub(crate) late: u64,
-    /// The time up to which final results were emitted, by store. It is committed with the offsets.
+    /// The time up to which final results were emitted, by store. These times are committed with the offsets.
     pub(crate) closed: BTreeMap<Arc<str>, i64>,
-    /// By the name of the stream-stream join.
+    /// The bounds on the unmatched records of each stream-stream join, by the join's name.
     pub(crate) joins: BTreeMap<Arc<str>, OldestUnmatched>,
-    /// Empty between records.
+    /// The changes that wait at a side of a table join. Empty between input records.
     pub(crate) deferred_changes: Vec<DeferredChange>,
     pub(crate) commit_requested: bool,
     /// The size of the record cache in front of each stream of a table's changes.
@@ -225,6 +227,7 @@ impl State {
     }
 }
 
+/// The buffered records of one input partition.
 struct Queue {
     topic: Arc<str>,
     partition: i32,
@@ -328,45 +331,31 @@ impl Task {
 
     /// Appends a record to its partition's queue.
     pub(crate) fn add(&mut self, input: Input) -> Result<()> {
-        let place = self
+        let queue_index = self
             .queues
             .iter()
             .position(|queue| queue.partition == input.partition && queue.topic == input.topic);
-        let Some(place) = place else {
+        let Some(queue_index) = queue_index else {
             return Err(Error::Topology(format!("no source reads topic {}", input.topic)));
         };
-        self.queues[place].end = input.offset + 1;
-        self.queues[place].waiting.push_back(input);
-        if self.queues[place].head.is_none() {
-            self.lift(place)?;
+
+        self.queues[queue_index].end = input.offset + 1;
+        self.queues[queue_index].waiting.push_back(input);
+        if self.queues[queue_index].head.is_none() {
+            self.advance_head(queue_index)?;
         }
         Ok(())
     }
 
     /// Makes the next record with a valid timestamp the head of its queue.
-    fn lift(&mut self, place: usize) -> Result<()> {
-        while let Some(input) = self.queues[place].waiting.pop_front() {
-            let queue = &self.queues[place];
+    fn advance_head(&mut self, queue_index: usize) -> Result<()> {
+        while let Some(input) = self.queues[queue_index].waiting.pop_front() {
+            let queue = &self.queues[queue_index];
             let source = self.plan.sources[queue.source].as_ref().expect("a queue belongs to a source");
             let node = queue.source;
             let timestamp = source.timestamp(&input, queue.partition_time, self.state.now);
-            let timestamp = match timestamp {
-                Ok(timestamp) => timestamp,
-                Err(error) => {
-                    self.state.record = current(&input, input.timestamp);
-                    let fatal = Error::Processing {
-                        node: self.plan.names[node].to_string(),
-                        task: self.state.task_id.to_string(),
-                        record: crate::error::RecordPlace {
-                            topic: input.topic.to_string(),
-                            partition: input.partition,
-                            offset: input.offset,
-                        },
-                        source: error,
-                    };
-                    return Err(fatal);
-                }
-            };
+            let timestamp = timestamp.map_err(|error| self.timestamp_error(node, &input, error))?;
+
             if self.state.validates_timestamps
                 && let Err(violation) = check_input(&self.state.topic_limits, timestamp, self.state.now)
             {
@@ -380,11 +369,27 @@ impl Task {
                 self.context(node).drop_record("its timestamp is negative");
                 continue;
             }
-            self.queues[place].head = Some((timestamp, input));
-            self.ready.push(timestamp, place);
+
+            self.queues[queue_index].head = Some((timestamp, input));
+            self.ready.push(timestamp, queue_index);
             break;
         }
         Ok(())
+    }
+
+    /// Returns the fatal error for a record whose timestamp cannot be extracted.
+    fn timestamp_error(&mut self, node: usize, input: &Input, error: BoxError) -> Error {
+        self.state.record = current(input, input.timestamp);
+        Error::Processing {
+            node: self.plan.names[node].to_string(),
+            task: self.state.task_id.to_string(),
+            record: crate::error::RecordPlace {
+                topic: input.topic.to_string(),
+                partition: input.partition,
+                offset: input.offset,
+            },
+            source: error,
+        }
     }
 
     /// Returns whether any record is buffered.
@@ -396,22 +401,22 @@ impl Task {
     pub(crate) fn process(&mut self, now: i64) -> Result<bool> {
         debug_assert!(!self.is_pipelined(), "a pipelined task admits its records");
         self.state.now = now;
-        let Some((place, _, timestamp, input)) = self.take_head()? else { return Ok(false) };
+        let Some((queue_index, _, timestamp, input)) = self.take_head()? else { return Ok(false) };
         self.state.record = current(&input, timestamp);
-        self.read(self.queues[place].source, &input)?;
+        self.read(self.queues[queue_index].source, &input)?;
         self.punctuate(PunctuationType::StreamTime, self.state.stream_time)?;
         Ok(true)
     }
 
     /// Removes the oldest head record. Returns its queue, the partition time before it, and its timestamp.
     fn take_head(&mut self) -> Result<Option<(usize, i64, i64, Input)>> {
-        let Some(place) = self.ready.pop() else { return Ok(None) };
-        let queue = &mut self.queues[place];
+        let Some(queue_index) = self.ready.pop() else { return Ok(None) };
+        let queue = &mut self.queues[queue_index];
         let (timestamp, input) = queue.head.take().expect("a queue that is ready has a head");
         let before = queue.partition_time;
         queue.partition_time = before.max(timestamp);
-        self.lift(place)?;
-        Ok(Some((place, before, timestamp, input)))
+        self.advance_head(queue_index)?;
+        Ok(Some((queue_index, before, timestamp, input)))
     }
 
     /// Passes the current record to its source node.
@@ -422,7 +427,7 @@ impl Task {
         source.read(&mut context, input, timestamp).map_err(|error| self.fatal(error))
     }
 
-    /// Returns the position of the n-th input. It can be committed when the task [is drained](Self::is_drained).
+    /// Returns the position of the n-th input, which can be committed when the task [is drained](Self::is_drained).
     pub(crate) fn position(&self, input: usize) -> Position {
         let queue = &self.queues[input];
         self.state.pipeline.first_position(input).unwrap_or(Position {
@@ -433,8 +438,9 @@ impl Task {
 
     /// Starts the n-th input at its committed position.
     pub(crate) fn resume(&mut self, input: usize, position: Position) {
-        (self.queues[input].end, self.queues[input].partition_time) =
-            (position.offset, position.partition_time);
+        let queue = &mut self.queues[input];
+        queue.end = position.offset;
+        queue.partition_time = position.partition_time;
         self.state.stream_time = self.state.stream_time.max(position.partition_time);
     }
 
@@ -459,7 +465,7 @@ impl Task {
         Some(Next { timestamp, input, offset: self.queues[input].head.as_ref()?.1.offset })
     }
 
-    /// Returns the number of buffered records per input.
+    /// Returns the topic, the partition and the number of buffered records of each input.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = (&Arc<str>, i32, usize)> {
         self.queues.iter().map(|queue| (&queue.topic, queue.partition, queue.waiting.len()))
     }
@@ -494,6 +500,7 @@ fn current(input: &Input, timestamp: i64) -> Current {
     }
 }
 
+/// Returns a record without key and value, for calls of a node that no input record causes.
 fn nothing(timestamp: i64) -> Flow<'static> {
     Flow { key: None, value: None, old: None, is_latest: true, timestamp, headers: &[] }
 }
@@ -506,10 +513,10 @@ struct Ready(Vec<(i64, usize)>);
 impl Ready {
     fn push(&mut self, time: i64, queue: usize) {
         self.0.push((time, queue));
-        let mut at = self.0.len() - 1;
-        while at > 0 && self.0[at].0 < self.0[(at - 1) / 2].0 {
-            self.0.swap(at, (at - 1) / 2);
-            at = (at - 1) / 2;
+        let mut index = self.0.len() - 1;
+        while index > 0 && self.0[index].0 < self.0[(index - 1) / 2].0 {
+            self.0.swap(index, (index - 1) / 2);
+            index = (index - 1) / 2;
         }
     }
 
@@ -519,15 +526,15 @@ impl Ready {
         }
         let (_, queue) = self.0.swap_remove(0);
         let heap = &mut self.0;
-        let mut at = 0;
-        while let Some(left) = heap.get(2 * at + 1) {
-            let right = heap.get(2 * at + 2).filter(|right| right.0 < left.0);
-            let child = 2 * at + 1 + usize::from(right.is_some());
-            if heap[at].0 <= heap[child].0 {
+        let mut index = 0;
+        while let Some(left) = heap.get(2 * index + 1) {
+            let right = heap.get(2 * index + 2).filter(|right| right.0 < left.0);
+            let child = 2 * index + 1 + usize::from(right.is_some());
+            if heap[index].0 <= heap[child].0 {
                 break;
             }
-            heap.swap(at, child);
-            at = child;
+            heap.swap(index, child);
+            index = child;
         }
         Some(queue)
     }

@@ -120,7 +120,7 @@ impl TestDriver {
     /// [`Error::Topology`] if the nodes cannot be instantiated, or the error of a processor's `init`.
     pub fn new(topology: &Topology) -> Result<Self> {
         let mut globals = Globals::new();
-        let (mut own, mut global) = (Vec::new(), Vec::new());
+        let (mut task_nodes, mut global) = (Vec::new(), Vec::new());
         for group in topology.subtopologies(APPLICATION_ID, &[]) {
             if group.is_global {
                 for store in &group.stores {
@@ -128,11 +128,12 @@ impl TestDriver {
                 }
                 global.extend(group.nodes);
             } else {
-                own.extend(group.nodes);
+                task_nodes.extend(group.nodes);
             }
         }
-        own.sort_unstable();
+        task_nodes.sort_unstable();
         global.sort_unstable();
+
         let mut patterns = Vec::new();
         for node in &topology.nodes {
             if let crate::topology::Kind::Source { topics: Topics::Pattern(pattern), .. } = &node.kind {
@@ -146,18 +147,20 @@ impl TestDriver {
             }
             Topics::Pattern(pattern) => vec![(pattern.as_str().into(), 0)],
         };
+
         let id = TaskId { subtopology: 0, partition: 0 };
         let make = |nodes: &[usize]| {
             let store = |spec: &StoreSpec| Ok(open(topology, spec));
             topology.task(id, nodes, APPLICATION_ID, &globals, inputs, store)
         };
-        let (mut task, mut global) = (make(&own)?, make(&global)?);
+        let (mut task, mut global) = (make(&task_nodes)?, make(&global)?);
         for task in [&mut task, &mut global] {
             task.start(0)?;
         }
+
         let (output, offsets) = Default::default();
         let mut driver = Self { task, global, patterns, output, offsets, now: 0, globals };
-        driver.settle()?;
+        driver.process_until_idle()?;
         Ok(driver)
     }
 
@@ -213,10 +216,11 @@ impl TestDriver {
         if !self.take(record)? {
             return Err(Error::Topology(format!("Unknown topic: {topic}")));
         }
-        self.settle()
+        self.process_until_idle()
     }
 
-    /// Returns whether the topology reads the record's topic.
+    /// Queues a record for the task that reads its topic, and applies a global table's record at once. Returns whether
+    /// the topology reads the topic.
     fn take(&mut self, record: Record) -> Result<bool> {
         let offset = self.offsets.entry(record.topic.clone()).or_default();
         let mut input = Input {
@@ -229,6 +233,7 @@ impl TestDriver {
             headers: record.headers,
         };
         *offset += 1;
+
         if self.global.reads(&input.topic, 0) {
             self.global.add(input)?;
             while self.global.process(self.now)? {}
@@ -244,7 +249,7 @@ impl TestDriver {
     }
 
     /// Processes until idle, feeding output back in for topics that the topology also reads.
-    fn settle(&mut self) -> Result<()> {
+    fn process_until_idle(&mut self) -> Result<()> {
         loop {
             self.task.state.stores.iter_mut().for_each(|store| store.flush(&mut self.task.state.outbox));
             for record in std::mem::take(&mut self.task.state.outbox) {
@@ -264,7 +269,7 @@ impl TestDriver {
     pub fn advance_wall_clock_time(&mut self, time: Duration) -> Result<()> {
         self.now += ms(time);
         self.task.advance_clock(self.now)?;
-        self.settle()
+        self.process_until_idle()
     }
 
     /// Returns the serialized records written to a topic since the last read.
@@ -327,7 +332,7 @@ impl TestDriver {
         let topic = format!("{APPLICATION_ID}-{store}-changelog");
         let failed = |error| Error::store(store, error);
         let key = K::default_serde().serialize(&topic, key).map_err(failed)?;
-        let find = |one: &&mut StateStore| &*one.log().store == store;
+        let find = |candidate: &&mut StateStore| &*candidate.log().store == store;
         let found = if let Some(global) = self.globals.get(store) {
             global.write().key_value().get(&key)
         } else {

@@ -1,7 +1,7 @@
-//! What a topic's configuration accepts. Pure.
+//! The limits that a topic's configuration sets for records. This module does no I/O.
 //!
-//! A record that the broker rejects aborts its transaction, and fails again after every restart. So it is checked before it is
-//! sent, where the error handler can still skip it.
+//! A record that the broker rejects aborts its transaction, and fails again after every restart. So each record is
+//! checked before it is sent, where the error handler can still skip it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(crate) struct Limits {
     before: i64,
     after: i64,
     needs_key: bool,
-    /// Only the broker can tell which records that refuses.
+    /// Whether the broker validates schemas. Only the broker can tell which records that validation refuses.
     pub(crate) has_schema_validation: bool,
 }
 

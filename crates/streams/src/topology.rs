@@ -68,7 +68,7 @@ pub(crate) struct NodeSpec {
 }
 
 #[derive(Clone)]
-struct Stored {
+struct RegisteredStore {
     spec: StoreSpec,
     users: Vec<usize>,
     global: bool,
@@ -79,7 +79,7 @@ struct Stored {
 pub struct Topology {
     pub(crate) nodes: Vec<NodeSpec>,
     names: HashMap<Arc<str>, usize>,
-    stores: BTreeMap<String, Stored>,
+    stores: BTreeMap<String, RegisteredStore>,
     /// The repartition topics, with their explicit partition count, if any.
     internal_topics: BTreeMap<String, Option<i32>>,
     /// Stores that use a source topic as their changelog.
@@ -87,7 +87,7 @@ pub struct Topology {
     /// Groups of sources whose topics must be co-partitioned.
     copartitioned: Vec<BTreeSet<String>>,
     /// Each node's parent in the union-find structure of sub-topologies.
-    united: Vec<usize>,
+    union_parents: Vec<usize>,
 }
 
 impl fmt::Debug for Topology {
@@ -101,6 +101,7 @@ impl Topology {
         if self.names.contains_key(name) {
             return Err(Error::Topology(format!("Processor {name} is already added.")));
         }
+
         let find = |parent: &String| {
             let index = self.names.get(parent.as_str()).copied();
             let index = index.ok_or_else(|| Error::Topology(format!("Parent node {parent} is unknown.")))?;
@@ -110,10 +111,11 @@ impl Topology {
             }
         };
         let parents = parents.iter().map(find).collect::<Result<Vec<_>>>()?;
+
         let index = self.nodes.len();
         let name: Arc<str> = name.into();
         self.names.insert(name.clone(), index);
-        self.united.push(index);
+        self.union_parents.push(index);
         parents.iter().for_each(|parent| self.unite(index, *parent));
         self.nodes.push(NodeSpec { name, parents, kind, stores: Vec::new() });
         Ok(index)
@@ -131,6 +133,7 @@ impl Topology {
         self.add(name, &[], Kind::Source { topics, source, reset, global }).map(drop)
     }
 
+    /// Refuses topics that another source already reads.
     fn check_topics(&self, new: &Topics) -> Result<()> {
         let registered = self.nodes.iter().filter_map(|node| match &node.kind {
             Kind::Source { topics, .. } => Some(topics),
@@ -194,7 +197,8 @@ impl Topology {
                 "A different StateStore has already been added with the name {name}"
             )));
         }
-        let new = || Stored { spec: spec.clone(), users: Vec::new(), global: false };
+
+        let new = || RegisteredStore { spec: spec.clone(), users: Vec::new(), global: false };
         self.stores.entry(spec.name.clone()).or_insert_with(new);
         users.iter().try_for_each(|user| self.connect(user, &spec.name))
     }
@@ -213,6 +217,7 @@ impl Topology {
         let Some(stored) = self.stores.get_mut(store) else {
             return Err(Error::Topology(format!("StateStore {store} is not added yet.")));
         };
+
         if stored.global {
             return Ok(());
         }
@@ -236,16 +241,18 @@ impl Topology {
         self.stores.get(name).map(|stored| &stored.spec)
     }
 
+    /// Returns the node that represents this node's sub-topology in the union-find structure.
     fn root(&self, mut node: usize) -> usize {
-        while self.united[node] != node {
-            node = self.united[node];
+        while self.union_parents[node] != node {
+            node = self.union_parents[node];
         }
         node
     }
 
-    fn unite(&mut self, one: usize, other: usize) {
-        let (one, other) = (self.root(one), self.root(other));
-        self.united[one.max(other)] = one.min(other);
+    /// Puts two nodes into the same sub-topology.
+    fn unite(&mut self, first: usize, second: usize) {
+        let (first, second) = (self.root(first), self.root(second));
+        self.union_parents[first.max(second)] = first.min(second);
     }
 
     /// Whether the node belongs to a sub-topology that fills a global store.
@@ -292,7 +299,9 @@ impl Topology {
         inputs: impl Fn(&Topics) -> Vec<(Arc<str>, i32)>,
         mut open: impl FnMut(&StoreSpec) -> Result<StateStore>,
     ) -> Result<Task> {
-        let place: HashMap<usize, usize> = nodes.iter().enumerate().map(|(new, old)| (*old, new)).collect();
+        // The task numbers its nodes and stores from 0, in the topology's order.
+        let task_index: HashMap<usize, usize> =
+            nodes.iter().enumerate().map(|(new, old)| (*old, new)).collect();
         let mut names: Vec<String> = Vec::new();
         for store in nodes.iter().flat_map(|node| &self.nodes[*node].stores) {
             if !names.contains(store) && !globals.contains_key(store) {
@@ -301,6 +310,7 @@ impl Topology {
         }
         let specs = names.iter().map(|name| &self.stores[name].spec);
         let stores = specs.map(&mut open).collect::<Result<Vec<_>>>()?;
+
         let mut plan = Plan {
             names: nodes.iter().map(|node| self.nodes[*node].name.clone()).collect(),
             children: vec![Vec::new(); nodes.len()],
@@ -308,12 +318,13 @@ impl Topology {
             resources: Vec::new(),
             sources: Vec::new(),
         };
+
         let setup = Setup { topology: self, application_id, stores: &names, globals, node: "" };
-        let (mut running, mut queues) = (Vec::new(), Vec::new());
+        let (mut instances, mut queues) = (Vec::new(), Vec::new());
         for (new, old) in nodes.iter().enumerate() {
             let spec = &self.nodes[*old];
             for parent in &spec.parents {
-                plan.children[place[parent]].push(new);
+                plan.children[task_index[parent]].push(new);
             }
             plan.is_sink.push(matches!(spec.kind, Kind::Sink { .. }));
             let written = match &spec.kind {
@@ -321,6 +332,7 @@ impl Topology {
                 _ => None,
             };
             plan.resources.push(spec.stores.iter().cloned().map(Resource::Store).chain(written).collect());
+
             let setup = Setup { node: &spec.name, ..setup };
             let (node, source) = match &spec.kind {
                 Kind::Source { topics, source, .. } => {
@@ -330,14 +342,16 @@ impl Topology {
                 }
                 Kind::Processor(make) | Kind::Sink { make, .. } => (Some(make(&setup)?), None),
             };
-            running.push(node);
+            instances.push(node);
             plan.sources.push(source);
         }
+
         let state = State::new(id, nodes.len(), stores);
-        Ok(Task::new(Arc::new(plan), running, state, queues))
+        Ok(Task::new(Arc::new(plan), instances, state, queues))
     }
 }
 
+/// Returns whether a pattern matches the whole name of a topic.
 pub(crate) fn matches(pattern: &Regex, topic: &str) -> bool {
     pattern.find(topic).is_some_and(|found| found.range() == (0..topic.len()))
 }

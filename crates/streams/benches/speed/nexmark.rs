@@ -127,7 +127,9 @@ pub(crate) fn query(builder: &StreamsBuilder, name: &str) -> Option<u64> {
                     (key.window.start.to_string(), Hot { auction: key.key.clone(), bids: *bids })
                 })
                 .group_by_key()
-                .reduce(|hottest, one| if one.bids > hottest.bids { one.clone() } else { hottest })
+                .reduce(
+                    |hottest, auction| if auction.bids > hottest.bids { auction.clone() } else { hottest },
+                )
                 .to_stream()
                 .to("q5");
             BIDS

@@ -37,6 +37,6 @@ pub(crate) async fn written(
             }
         }
     }
-    let all = results.values().fold(0_u64, |all, one| all.wrapping_add(*one));
+    let all = results.values().fold(0_u64, |sum, result| sum.wrapping_add(*result));
     Ok(format!("{}\t{}\t{all:016x}", end.0, results.len()))
 }

@@ -33,7 +33,8 @@ pub(crate) type ChangeValue<K, V, A> = Arc<dyn Fn(&K, &V, A) -> A + Send + Sync>
 
 enum Add<K, V, A> {
     Value(AddValue<K, V, A>),
-    /// Ignores the value. In windowed aggregations it accepts null values, as Kafka Streams' count does.
+    /// Ignores the value, like a count. Windowed aggregations also pass it records with a null value, as in Kafka
+    /// Streams.
     Record(fn(A) -> A),
 }
 
@@ -101,7 +102,7 @@ pub struct KGroupedStream<K, V> {
     pub(crate) repartition_required: bool,
     /// The grouping's explicit name, which also names its repartition topic.
     pub(crate) given: Option<String>,
-    /// Aggregations of one named grouping share its repartition topic.
+    /// The index of the repartition node, once there is one. Aggregations of one named grouping share that node.
     repartitioned: Arc<Mutex<Option<usize>>>,
 }
 
@@ -146,17 +147,20 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let name = graph.name(next.name.as_deref(), "KSTREAM-TOTABLE-");
         let store = graph.store_name(&materialized, "KSTREAM-TOTABLE-");
         let (keys, values) = (self.key_serde(), self.value_serde());
+
         let mut place = self.place.clone();
         if self.repartition_required {
             let node = through_topic(&mut graph, &name, None, &keys, &values);
             place.sources = [node.name.clone()].into();
             place.node = graph.add_below(&[place.node], node);
         }
+
         let table = Arc::new(TableSource::new(store, &materialized, keys.clone(), values.clone()));
         let mut node = GraphNode::processor(&name, table.make(), table.specs(), Vec::new());
         node.is_versioned = Some(materialized.history.is_some());
         let node = graph.add_below(&[place.node], node);
         drop(graph);
+
         KTable::new(place.at(node, name), table, keys, values)
     }
 }
@@ -198,12 +202,12 @@ impl<K, V> KGroupedStream<K, V> {
 impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
     /// Counts the records per key.
     pub fn count(&self) -> KTable<K, i64> {
-        self.burn_number_of_count();
+        self.skip_name_index_of_count();
         self.fold("KSTREAM-AGGREGATE-", Fold::count())
     }
 
     /// Skips a name index, as Kafka Streams does when `count` is materialized without a store name.
-    pub(crate) fn burn_number_of_count(&self) {
+    pub(crate) fn skip_name_index_of_count(&self) {
         if self.place.next.materialized.as_ref().is_some_and(|request| request.options.name.is_none()) {
             self.place.graph.lock().generate("");
         }
@@ -226,17 +230,20 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
         self.fold("KSTREAM-AGGREGATE-", Fold::aggregate(initial, add))
     }
 
+    /// Adds a non-windowed aggregation and its store. `prefix` begins their generated names.
     fn fold<A: DefaultSerde>(&self, prefix: &str, fold: Fold<K, V, A>) -> KTable<K, A> {
         let materialized = self.place.next.store(StoreUse::Table).unwrap_or_default();
         let mut graph = self.place.graph.lock();
         let store = graph.store_name(&materialized, prefix);
         let name = graph.name(self.place.next.name.as_deref(), prefix);
+
         let spec = TableSpec::new(store, &materialized, self.keys.clone(), A::default_serde());
         let table = Arc::new(Aggregate { spec, sends_old_values: Arc::default() });
         let mut node =
             GraphNode::processor(&name, table.make(fold), stores(vec![table.spec.store.clone()]), Vec::new());
         node.is_versioned = Some(materialized.history.is_some());
         let place = self.add(&mut graph, &table.spec.store.name, node);
+
         drop(graph);
         KTable::new(place, table, self.keys.clone(), A::default_serde())
     }
@@ -257,9 +264,11 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
         if !self.repartition_required {
             return (self.place.node, None);
         }
+
         let prefix = self.given.as_deref().unwrap_or(store);
         let node = through_topic(graph, prefix, None, &self.keys, &self.values);
         let source = node.name.clone();
+
         let mut shared = self.repartitioned.lock();
         let node = match *shared {
             Some(node) if self.given.is_some() => node,
@@ -278,6 +287,7 @@ pub(crate) struct Aggregate<K, A> {
 }
 
 impl<K: 'static, A: 'static> Aggregate<K, A> {
+    /// Builds the node that adds each record to its key's aggregate, and forwards the change.
     pub(crate) fn make<V: 'static>(&self, fold: Fold<K, V, A>) -> Make {
         let (spec, old) = (self.spec.clone(), self.sends_old_values.clone());
         Arc::new(move |setup| {
@@ -288,17 +298,20 @@ impl<K: 'static, A: 'static> Aggregate<K, A> {
                     context.drop_record("it has no key or no value");
                     return Ok(());
                 };
+
                 let bytes = store.key(key)?;
                 let before = store.get(context, &bytes, None)?;
                 let timestamp = before.as_ref().map_or(flow.timestamp, |(_, time)| flow.timestamp.max(*time));
                 let before = before.map(|(aggregate, _)| aggregate).or_else(&*fold.initial);
                 let old =
                     before.as_ref().filter(|_| sends_old_values).map(|old| store.copy(old)).transpose()?;
+
                 let new = fold.add(key, Some(value), before);
                 let put = store.put(context, &bytes, Some(&new), timestamp)?;
                 if put == Put::Expired {
                     return Ok(());
                 }
+
                 let mut change = flow.with_change(Some(&new), old.as_ref()).at(timestamp);
                 change.is_latest = put == Put::Latest;
                 context.forward(&change)

@@ -116,6 +116,7 @@ impl StreamsBuilder {
         let SourceTopics(topics) = topics.into();
         let mut graph = self.graph.lock();
         let name = graph.name(consumed.name.as_deref(), SOURCE);
+
         let Consumed { keys, values, times, reset, .. } = consumed;
         let source = Arc::new(TopicSource { keys: keys.clone(), values: values.clone(), times });
         let role = match &topics {
@@ -131,11 +132,13 @@ impl StreamsBuilder {
                 }),
             )
         };
+
         let node = graph.add_source(node.with_role(role));
         drop(graph);
         KStream::new(self.place(node, name.clone(), name), false, Some(keys), Some(values))
     }
 
+    /// Returns the position at a new node, whose records come from the source node named `source`.
     fn place(&self, node: usize, name: String, source: String) -> Place {
         Place {
             graph: self.graph.clone(),
@@ -163,6 +166,7 @@ impl StreamsBuilder {
         let store = graph.store_name(&materialized, &format!("{topic}-"));
         let source_name = graph.name_part(consumed.name.as_deref(), "-source", SOURCE);
         let name = graph.name(consumed.name.as_deref(), TABLE_SOURCE);
+
         let Consumed { keys, values, times, reset, .. } = consumed;
         let table = Arc::new(TableSource::new(store, &materialized, keys.clone(), values.clone()));
         let source = Arc::new(TopicSource { keys: keys.clone(), values: values.clone(), times });
@@ -186,6 +190,7 @@ impl StreamsBuilder {
             )
         };
         node.is_versioned = Some(materialized.history.is_some());
+
         let node = graph.add_source(node);
         drop(graph);
         KTable::new(self.place(node, name, source_name), table, keys, values)
@@ -208,14 +213,19 @@ impl StreamsBuilder {
         if materialized.history.is_some() {
             graph.problem("GlobalTables cannot be versioned.".to_owned());
         }
+
         let store = graph.store_name(&materialized, &format!("{topic}-"));
         let source_name = graph.name_part(consumed.name.as_deref(), "-source", SOURCE);
         let name = graph.name(consumed.name.as_deref(), TABLE_SOURCE);
+
         let Consumed { keys, values, times, reset, .. } = consumed;
         let table = TableSource::new(store.clone(), &materialized, keys.clone(), values.clone());
+
+        // A global table is always materialized, because joins look it up in its store.
         table.materialize();
         let source = Arc::new(TopicSource { keys: keys.clone(), values: values.clone(), times });
         let (make, specs, topic) = (table.make(), table.specs(), topic.to_owned());
+
         graph.add_source(GraphNode::new(
             &name.clone(),
             Arc::new(move |topology, _| {

@@ -10,7 +10,7 @@ use super::store_request::StoreUse;
 use super::stream::pass_through;
 use super::table::{KTable, TableNode};
 use super::table_store::TableSpec;
-use super::time_windows::{WindowTable, aggregate as in_windows};
+use super::time_windows::{WindowTable, aggregate as aggregate_in_windows};
 use crate::serdes::{DefaultSerde, SerdeRef, TimeWindowed};
 use crate::store::{Materialized, WindowShape};
 use crate::topology::Make;
@@ -20,8 +20,11 @@ type Initial<A> = Arc<dyn Fn() -> A + Send + Sync>;
 
 /// One cogrouped stream, with its value type erased.
 trait Member<K, A>: Send + Sync {
+    /// Returns the node whose output is partitioned by key, and the names of the source nodes that feed that node.
     fn gathered(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>);
+    /// Builds the node that adds this stream's records to the shared table.
     fn make(&self, table: &Aggregate<K, A>, initial: &Initial<A>) -> Make;
+    /// Builds the node that adds this stream's records to the shared windowed table.
     fn make_in_windows(&self, table: &WindowTable<K, A>, windows: TimeWindows, initial: &Initial<A>) -> Make;
 }
 
@@ -48,7 +51,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde, A: DefaultSerde> Member<K, A> for
     }
 
     fn make_in_windows(&self, table: &WindowTable<K, A>, windows: TimeWindows, initial: &Initial<A>) -> Make {
-        in_windows(table, windows, EmitStrategy::OnWindowUpdate, self.fold(initial))
+        aggregate_in_windows(table, windows, EmitStrategy::OnWindowUpdate, self.fold(initial))
     }
 }
 
@@ -118,12 +121,14 @@ impl<K: DefaultSerde + Clone, A: DefaultSerde> CogroupedKStream<K, A> {
         let store = self.graph.lock().store_name(&materialized, AGGREGATE);
         let spec = TableSpec::new(store, &materialized, self.keys.clone(), A::default_serde());
         let table = Arc::new(Aggregate { spec, sends_old_values: Arc::default() });
+
         let node = |member: &dyn Member<K, A>, name: &str| {
-            let own = stores(vec![table.spec.store.clone()]);
-            let mut node = GraphNode::processor(name, member.make(&table, &initial), own, Vec::new());
+            let own_stores = stores(vec![table.spec.store.clone()]);
+            let mut node = GraphNode::processor(name, member.make(&table, &initial), own_stores, Vec::new());
             node.is_versioned = Some(materialized.history.is_some());
             node
         };
+
         let place = self.merge(&table.spec.store.name, node);
         KTable::new(place, table.clone(), self.keys.clone(), A::default_serde())
     }
@@ -136,20 +141,23 @@ impl<K: DefaultSerde + Clone, A: DefaultSerde> CogroupedKStream<K, A> {
     /// Adds an aggregation node per stream, and a node that merges them.
     fn merge(&self, store: &str, node: impl Fn(&dyn Member<K, A>, &str) -> GraphNode) -> Place {
         let mut graph = self.graph.lock();
+
         let mut sources = BTreeSet::new();
         let mut parents = Vec::new();
         for member in &self.members {
-            let (parent, own) = member.gathered(&mut graph, store);
-            sources.extend(own);
+            let (parent, member_sources) = member.gathered(&mut graph, store);
+            sources.extend(member_sources);
             parents.push(parent);
         }
         graph.copartition(sources.clone());
+
         let given = self.next.name.as_deref();
         let mut nodes = Vec::new();
         for (number, (member, parent)) in self.members.iter().zip(parents).enumerate() {
             let name = graph.name_part(given, &format!("-cogroup-agg-{number}"), AGGREGATE);
             nodes.push(graph.add_below(&[parent], node(&**member, &name)));
         }
+
         let name = graph.name_part(given, "-cogroup-merge", "COGROUPKSTREAM-MERGE-");
         let merge = GraphNode::processor(&name, pass_through(), no_stores(), Vec::new());
         let node = graph.add_below(&nodes, merge);
@@ -189,13 +197,15 @@ impl<K: DefaultSerde + Clone, A: DefaultSerde> TimeWindowedCogroupedKStream<K, A
             EmitStrategy::OnWindowUpdate,
             keys,
         );
+
         let node = |member: &dyn Member<K, A>, name: &str| {
             let make = member.make_in_windows(&table, self.windows, &initial);
-            let own = stores(vec![table.spec.store.clone()]);
-            let mut node = GraphNode::processor(name, make, own, Vec::new());
+            let own_stores = stores(vec![table.spec.store.clone()]);
+            let mut node = GraphNode::processor(name, make, own_stores, Vec::new());
             node.grace = Some(grace);
             node
         };
+
         let place = self.streams.merge(&table.spec.store.name, node);
         let keys = Arc::new(TimeWindowed { keys: self.streams.keys.clone(), size });
         let table: Arc<dyn TableNode<Windowed<K>, A>> = Arc::new(table);

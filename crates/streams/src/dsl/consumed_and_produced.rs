@@ -202,6 +202,7 @@ impl<K, V> Produced<K, V> {
         self
     }
 
+    /// Sets a partitioner that may return `None`, which leaves the choice to the producer.
     pub(crate) fn partitioned_if(
         mut self,
         partitioner: impl Fn(Option<&K>, Option<&V>, i32) -> Option<i32> + Send + Sync + 'static,

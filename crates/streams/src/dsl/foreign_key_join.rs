@@ -6,8 +6,9 @@
 //! ```
 //! Both directions use internal topics, because the two tables are partitioned by different keys.
 //!
-//! Invariant: a response is discarded as stale unless its hash matches the current left row. An inner join gets no response
-//! to most subscriptions without a match, so it subscribes again when it discards the deletion of a result.
+//! Invariant: a response is discarded as stale unless its hash matches the current left row. In an inner join, most
+//! subscriptions without a match get no response. So when an inner join discards a response that would have deleted a
+//! result, the left row subscribes again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,22 +29,26 @@ use crate::store::engine::after_prefix;
 use crate::store::{Kind, Layout, StoreSpec};
 use crate::topology::{Make, Topics, Topology};
 
+/// The Murmur3 hash of a serialized left row; `None` if the row was deleted.
 type Hash = Option<[u8; 16]>;
 
+/// What a subscription message asks of the right side. The numbers are those of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Instruction {
-    /// The row's foreign key changed.
+    /// Remove the subscription and send no response, because the row's foreign key changed.
     Unsubscribe = 0,
-    /// The row was deleted, and its result must be deleted too.
-    UnsubscribeAndTell = 1,
-    /// Respond even if there is no right row.
-    SubscribeAndTell = 2,
+    /// Remove the subscription and respond with null, so that the row's result is deleted.
+    UnsubscribeAndRespond = 1,
+    /// Store the subscription, and respond even if there is no right row.
+    SubscribeAndRespond = 2,
+    /// Store the subscription, and respond only if there is a right row.
     Subscribe = 3,
 }
 
 impl Instruction {
     fn read(byte: u8) -> Result<Self, BoxError> {
-        let all = [Self::Unsubscribe, Self::UnsubscribeAndTell, Self::SubscribeAndTell, Self::Subscribe];
+        let all =
+            [Self::Unsubscribe, Self::UnsubscribeAndRespond, Self::SubscribeAndRespond, Self::Subscribe];
         all.get(usize::from(byte))
             .copied()
             .ok_or_else(|| format!("unknown subscription instruction {byte}").into())
@@ -76,10 +81,12 @@ struct Response<V> {
     partition: Option<i32>,
 }
 
+/// The bit of a message's version byte that is set if the message has no hash.
 const NO_HASH: u8 = 0x80;
 
-fn take_hash(bytes: &mut Bytes, first: u8) -> Result<Hash, BoxError> {
-    if first & NO_HASH != 0 {
+/// Reads the hash, unless the version byte says that there is none.
+fn take_hash(bytes: &mut Bytes, version_byte: u8) -> Result<Hash, BoxError> {
+    if version_byte & NO_HASH != 0 {
         return Ok(None);
     }
     let hash = *bytes.first_chunk().ok_or("truncated hash")?;
@@ -100,10 +107,11 @@ impl Serde<Subscription> for SubscriptionSerde {
 
     fn deserialize(&self, _topic: &str, bytes: &Bytes) -> Result<Subscription, BoxError> {
         let mut bytes = bytes.clone();
-        let first = bytes.try_get_u8()?;
+        let version_byte = bytes.try_get_u8()?;
         let instruction = Instruction::read(bytes.try_get_u8()?)?;
-        let hash = take_hash(&mut bytes, first)?;
-        let partition = match first & !NO_HASH {
+        let hash = take_hash(&mut bytes, version_byte)?;
+
+        let partition = match version_byte & !NO_HASH {
             0 => None,
             1 => {
                 let at = bytes.len().checked_sub(4).ok_or("truncated subscription")?;
@@ -129,8 +137,8 @@ impl<V> Serde<Response<V>> for ResponseSerde<V> {
 
     fn deserialize(&self, topic: &str, bytes: &Bytes) -> Result<Response<V>, BoxError> {
         let mut bytes = bytes.clone();
-        let first = bytes.try_get_u8()?;
-        let hash = take_hash(&mut bytes, first)?;
+        let version_byte = bytes.try_get_u8()?;
+        let hash = take_hash(&mut bytes, version_byte)?;
         let value = if bytes.is_empty() { None } else { Some(self.0.deserialize(topic, &bytes)?) };
         Ok(Response { hash, value, partition: None })
     }
@@ -138,7 +146,7 @@ impl<V> Serde<Response<V>> for ResponseSerde<V> {
 
 /// Returns the key prefix of a foreign key's subscriptions. Store keys are
 /// `length of the foreign key i32 | foreign key | primary key`.
-fn subscribers_of(foreign_key: &[u8]) -> Vec<u8> {
+fn subscription_prefix(foreign_key: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::with_capacity(4 + foreign_key.len());
     prefix.put_i32(foreign_key.len() as i32);
     prefix.put_slice(foreign_key);
@@ -171,6 +179,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), true)
     }
 
+    /// Adds all nodes and internal topics of a foreign-key join, as drawn at the top of this file.
     fn join_foreign<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
         &self,
         other: &KTable<F, R>,
@@ -180,8 +189,11 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
     ) -> KTable<K, J> {
         other.table.send_old_values(true);
         self.table.send_old_values(true);
+
         let next = &self.place.next;
         let mut graph = self.place.graph.lock();
+
+        // Each name consumes an index, so the names are generated in the order of Kafka Streams.
         let mut part = |suffix: &str, prefix: &str| {
             graph.name_part(next.name.as_deref(), suffix, &format!("KTABLE-{prefix}"))
         };
@@ -216,28 +228,36 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             topic: topic.clone(),
         };
         let (left, right) = (self.table.view(), other.table.view());
-        let own = stores(vec![subscribers.store.clone()]);
+        let own_stores = stores(vec![subscribers.store.clone()]);
 
-        let make = self.subscribe(&other.keys, foreign_key.clone(), is_left, topic.clone());
-        let node = GraphNode::processor(&send, make.0, no_stores(), Vec::new()).with_role(make.1);
+        // Left side: send a subscription for each changed row, through the subscription topic.
+        let (make, role) = self.subscribe(&other.keys, foreign_key.clone(), is_left, topic.clone());
+        let node = GraphNode::processor(&send, make, no_stores(), Vec::new()).with_role(role);
         let node = graph.add_below(&[self.place.node], node);
         let produced = Produced::with(other.keys.clone(), subscriptions.clone());
         let node = graph.add_below(&[node], write_to(&sink, &topic, produced.clone()));
         let retry = (!is_left).then_some(Retry { foreign_key, keys: self.keys.clone(), produced });
         let reader = read_from(&source, &topic, other.keys.clone(), subscriptions);
         let node = graph.add_below(&[node], reader);
+
+        // Right side: store each subscription and respond to it, and notify the subscribers of each changed row.
         let make = subscribers.receive();
-        let node = graph.add_below(&[node], GraphNode::processor(&receive, make, own.clone(), Vec::new()));
-        let make = answer_at_once::<K, F, R>(right.open, self.keys.clone(), topic.clone());
+        let node =
+            graph.add_below(&[node], GraphNode::processor(&receive, make, own_stores.clone(), Vec::new()));
+        let make = respond_to_subscription::<K, F, R>(right.open, self.keys.clone(), topic.clone());
         let node = graph.add_below(&[node], GraphNode::processor(&answer, make, no_stores(), right.stores));
         let (make, role) = subscribers.fan_out::<R>();
-        let fan_out = GraphNode::processor(&fan_out, make, own, Vec::new()).with_role(role);
+        let fan_out = GraphNode::processor(&fan_out, make, own_stores, Vec::new()).with_role(role);
         let fan_out = graph.add_below(&[other.place.node], fan_out);
+
+        // A response goes through the response topic to the partition that its subscription came from.
         let produced = Produced::with(self.keys.clone(), responses.clone());
         let produced = produced.partitioned_if(|_, response: Option<&Response<R>>, _| response?.partition);
         let node = graph.add_below(&[node, fan_out], write_to(&response_sink, &response_topic, produced));
         let reader = read_from(&response_source, &response_topic, self.keys.clone(), responses);
         let node = graph.add_below(&[node], reader);
+
+        // Left side again: join each response with its row, and put the result into a table.
         let make = resolve_with(left.open, self.values.clone(), join, retry, topic);
         let node = graph.add_below(&[node], GraphNode::processor(&resolve, make, no_stores(), left.stores));
         let table =
@@ -253,6 +273,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         sources.insert(response_source);
         graph.copartition(sources.clone());
         drop(graph);
+
         let mut place = self.place.at(node, result);
         place.sources = sources;
         KTable::new(place, table, self.keys.clone(), J::default_serde())
@@ -274,7 +295,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             let (foreign_keys, foreign_key) = (foreign_keys.clone(), foreign_key.clone());
             let knows_versions = versions.load(Ordering::Relaxed);
             let topic = setup.topic(&topic);
-            let [hashed, keyed, own] = ["vh", "fk", "pk"].map(|part| format!("{topic}-{part}"));
+            let [value_topic, foreign_key_topic, primary_key_topic] =
+                ["vh", "fk", "pk"].map(|part| format!("{topic}-{part}"));
             Ok(step(move |context, flow| {
                 let Some(key) = flow.key::<K>() else {
                     context.drop_record("it has no key");
@@ -284,50 +306,57 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                     context.drop_record("it is out of order in a versioned table");
                     return Ok(());
                 }
+
                 let (new, old) = (flow.value::<V>(), flow.old::<V>());
                 let new_key = new.and_then(|value| foreign_key(key, value));
                 let old_key = old.and_then(|value| foreign_key(key, value));
                 let hash = match new {
-                    Some(value) => Some(hash128(&values.serialize(&hashed, value)?)),
+                    Some(value) => Some(hash128(&values.serialize(&value_topic, value)?)),
                     None => None,
                 };
-                let bytes =
-                    |key: &Option<F>| key.as_ref().map(|key| foreign_keys.serialize(&keyed, key)).transpose();
-                let moved = old_key.is_some() && bytes(&old_key)? != bytes(&new_key)?;
+
+                let bytes = |key: &Option<F>| {
+                    key.as_ref().map(|key| foreign_keys.serialize(&foreign_key_topic, key)).transpose()
+                };
+                let foreign_key_changed = old_key.is_some() && bytes(&old_key)? != bytes(&new_key)?;
                 if !is_left && new.is_some() && new_key.is_none() {
                     context.drop_record("its foreign key is null");
                 }
-                let primary = keys.serialize(&own, key)?;
+
+                let primary = keys.serialize(&primary_key_topic, key)?;
                 let partition = Some(context.state.record.partition);
-                let mut say = |to: &Option<F>, instruction| {
-                    let asked = Subscription { hash, instruction, key: primary.clone(), partition };
-                    context.forward(&flow.with_key(to.as_ref()).with_value(Some(&asked)))
+                let mut send = |to: &Option<F>, instruction| {
+                    let subscription = Subscription { hash, instruction, key: primary.clone(), partition };
+                    context.forward(&flow.with_key(to.as_ref()).with_value(Some(&subscription)))
                 };
-                use Instruction::{Subscribe, SubscribeAndTell, Unsubscribe, UnsubscribeAndTell};
+                use Instruction::{Subscribe, SubscribeAndRespond, Unsubscribe, UnsubscribeAndRespond};
+
                 if is_left {
                     if new.is_none() && old.is_none() {
                         return Ok(());
                     }
-                    if moved {
-                        say(&old_key, Unsubscribe)?;
+                    if foreign_key_changed {
+                        send(&old_key, Unsubscribe)?;
                     }
-                    return say(&new_key, SubscribeAndTell);
+                    return send(&new_key, SubscribeAndRespond);
                 }
+
                 match (&new_key, &old_key) {
-                    (Some(_), Some(_)) if moved => {
-                        say(&old_key, Unsubscribe)?;
-                        say(&new_key, SubscribeAndTell)
+                    (Some(_), Some(_)) if foreign_key_changed => {
+                        send(&old_key, Unsubscribe)?;
+                        send(&new_key, SubscribeAndRespond)
                     }
-                    (Some(_), _) => say(&new_key, Subscribe),
-                    (None, Some(_)) => say(&old_key, UnsubscribeAndTell),
+                    (Some(_), _) => send(&new_key, Subscribe),
+                    (None, Some(_)) => send(&old_key, UnsubscribeAndRespond),
                     (None, None) => Ok(()),
                 }
             }))
         });
-        let tell = Arc::new(move |_: &str| {
+
+        let mark_versioned = Arc::new(move |_: &str| {
             knows_versions.store(true, Ordering::Relaxed);
         });
-        (make, Role::Versioned(tell))
+        (make, Role::Versioned(mark_versioned))
     }
 }
 
@@ -347,25 +376,31 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
         Arc::new(move |setup| {
             let (store, foreign_keys) = (setup.store(&name)?, foreign_keys.clone());
             let topic = setup.topic(&topic);
-            let keyed = format!("{topic}-fk");
+            let foreign_key_topic = format!("{topic}-fk");
             Ok(step(move |context, flow| {
-                let Some(asked) = flow.value::<Subscription>() else {
+                let Some(subscription) = flow.value::<Subscription>() else {
                     return Err("a subscription without a value".into());
                 };
                 let Some(foreign_key) = flow.key::<F>() else {
-                    if asked.instruction == Instruction::SubscribeAndTell {
+                    if subscription.instruction == Instruction::SubscribeAndRespond {
                         return context.forward(flow);
                     }
                     context.drop_record("its foreign key is null");
                     return Ok(());
                 };
-                let mut place = subscribers_of(&foreign_keys.serialize(&keyed, foreign_key)?);
-                place.put_slice(&asked.key);
-                let keeps =
-                    matches!(asked.instruction, Instruction::Subscribe | Instruction::SubscribeAndTell);
-                let value = keeps.then(|| SubscriptionSerde.serialize(&topic, asked)).transpose()?;
+
+                let mut store_key =
+                    subscription_prefix(&foreign_keys.serialize(&foreign_key_topic, foreign_key)?);
+                store_key.put_slice(&subscription.key);
+                let is_subscribed = matches!(
+                    subscription.instruction,
+                    Instruction::Subscribe | Instruction::SubscribeAndRespond
+                );
+                let value =
+                    is_subscribed.then(|| SubscriptionSerde.serialize(&topic, subscription)).transpose()?;
                 let store = context.state.stores[store].key_value();
-                store.put(&mut context.state.outbox, &place.into(), value, flow.timestamp)?;
+                store.put(&mut context.state.outbox, &store_key.into(), value, flow.timestamp)?;
+
                 context.forward(flow)
             }))
         })
@@ -380,7 +415,7 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
         let make: Make = Arc::new(move |setup| {
             let (store, foreign_keys, keys) = (setup.store(&name)?, foreign_keys.clone(), keys.clone());
             let topic = setup.topic(&topic);
-            let [keyed, own] = ["fk", "pk"].map(|part| format!("{topic}-{part}"));
+            let [foreign_key_topic, primary_key_topic] = ["fk", "pk"].map(|part| format!("{topic}-{part}"));
             let knows_versions = versions.load(Ordering::Relaxed);
             Ok(step(move |context, flow| {
                 let Some(key) = flow.key::<F>() else {
@@ -391,48 +426,52 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
                     context.drop_record("it is out of order in a versioned table");
                     return Ok(());
                 }
-                let prefix = subscribers_of(&foreign_keys.serialize(&keyed, key)?);
+
+                let prefix = subscription_prefix(&foreign_keys.serialize(&foreign_key_topic, key)?);
                 let end = after_prefix(&prefix);
                 let found = context.state.stores[store].key_value().range(&prefix, end.as_deref())?;
-                for (place, asked) in found {
-                    let key = keys.deserialize(&own, &place.slice(prefix.len()..))?;
+                for (store_key, subscription) in found {
+                    let key = keys.deserialize(&primary_key_topic, &store_key.slice(prefix.len()..))?;
                     let Subscription { hash, partition, .. } =
-                        SubscriptionSerde.deserialize(&topic, &asked)?;
+                        SubscriptionSerde.deserialize(&topic, &subscription)?;
                     let response = Response { hash, value: flow.value::<R>().cloned(), partition };
                     context.forward(&flow.with_key(Some(&key)).with_value(Some(&response)))?;
                 }
                 Ok(())
             }))
         });
-        let tell = Arc::new(move |_: &str| knows_versions.store(true, Ordering::Relaxed));
-        (make, Role::Versioned(tell))
+
+        let mark_versioned = Arc::new(move |_: &str| knows_versions.store(true, Ordering::Relaxed));
+        (make, Role::Versioned(mark_versioned))
     }
 }
 
 /// Builds the node that responds to a new subscription with the current right row.
-fn answer_at_once<K: 'static, F: 'static, R: 'static>(
+fn respond_to_subscription<K: 'static, F: 'static, R: 'static>(
     rows: OpenView<F, R>,
     keys: SerdeRef<K>,
     topic: String,
 ) -> Make {
     Arc::new(move |setup| {
         let (mut rows, keys) = (rows(setup)?, keys.clone());
-        let own = format!("{}-pk", setup.topic(&topic));
+        let primary_key_topic = format!("{}-pk", setup.topic(&topic));
         Ok(step(move |context, flow| {
-            let Some(asked) = flow.value::<Subscription>() else { return Ok(()) };
+            let Some(subscription) = flow.value::<Subscription>() else { return Ok(()) };
             let row = match flow.key::<F>() {
                 Some(key) => rows(context, key, None)?,
                 None => None,
             };
             let timestamp = row.as_ref().map_or(flow.timestamp, |(_, time)| flow.timestamp.max(*time));
-            let value = match asked.instruction {
+
+            let value = match subscription.instruction {
                 Instruction::Unsubscribe => return Ok(()),
                 Instruction::Subscribe if row.is_none() => return Ok(()),
-                Instruction::UnsubscribeAndTell => None,
-                Instruction::Subscribe | Instruction::SubscribeAndTell => row.map(|(value, _)| value),
+                Instruction::UnsubscribeAndRespond => None,
+                Instruction::Subscribe | Instruction::SubscribeAndRespond => row.map(|(value, _)| value),
             };
-            let response = Response { hash: asked.hash, value, partition: asked.partition };
-            let key = keys.deserialize(&own, &asked.key)?;
+
+            let response = Response { hash: subscription.hash, value, partition: subscription.partition };
+            let key = keys.deserialize(&primary_key_topic, &subscription.key)?;
             context.forward(&flow.with_key(Some(&key)).with_value(Some(&response)).at(timestamp))
         }))
     })
@@ -456,7 +495,7 @@ fn resolve_with<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static>(
     let retry = retry.map(Arc::new);
     Arc::new(move |setup| {
         let topic = setup.topic(&topic);
-        let [hashed, own] = ["vh", "pk"].map(|part| format!("{topic}-{part}"));
+        let [value_topic, primary_key_topic] = ["vh", "pk"].map(|part| format!("{topic}-{part}"));
         // This sink is not in the topology, whose description must equal that of Kafka Streams.
         let sink =
             |retry: &Retry<K, V, F>| TopicSink::new(Arc::new(move |_, _| topic.clone()), &retry.produced);
@@ -466,28 +505,31 @@ fn resolve_with<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static>(
             values: values.clone(),
             join: join.clone(),
             retry,
-            hashed,
-            own,
+            value_topic,
+            primary_key_topic,
         }))
     })
 }
 
 type RetryWithSink<K, V, F> = (TopicSink<F, Subscription>, Arc<Retry<K, V, F>>);
 
+/// The node that joins a response with the current left row, unless the response is stale.
 struct Resolver<K, V, F, R, J> {
     rows: Getter<K, V>,
     values: SerdeRef<V>,
     join: Join<V, R, J>,
     retry: Option<RetryWithSink<K, V, F>>,
-    /// The topic names that the serdes of values and of keys receive.
-    hashed: String,
-    own: String,
+    /// The topic name that the serde of left values receives.
+    value_topic: String,
+    /// The topic name that the serde of primary keys receives.
+    primary_key_topic: String,
 }
 
 impl<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static> Resolver<K, V, F, R, J> {
+    /// Returns the current left row of a key, and the row's hash.
     fn current_row(&mut self, context: &mut Context<'_>, key: &K) -> Result<(Option<V>, Hash), BoxError> {
         let row = (self.rows)(context, key, None)?.map(|(value, _)| value);
-        let bytes = row.as_ref().map(|value| self.values.serialize(&self.hashed, value)).transpose()?;
+        let bytes = row.as_ref().map(|value| self.values.serialize(&self.value_topic, value)).transpose()?;
         Ok((row, bytes.map(|bytes| hash128(&bytes))))
     }
 }
@@ -497,34 +539,42 @@ impl<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static> Node for Resolv
         let (Some(key), Some(response)) = (flow.key::<K>(), flow.value::<Response<R>>()) else {
             return Err("a response without a key or a value".into());
         };
+
         let (row, hash) = self.current_row(context, key)?;
         if hash == response.hash {
             let joined = row.as_ref().and_then(|row| (self.join)(row, response.value.as_ref()));
             return context.forward(&flow.with_value(joined.as_ref()));
         }
+
+        // The response is stale. Only an inner join that thereby misses the deletion of a result has more to do.
         context.drop_record("the left row has changed since the subscription");
         if response.value.is_some() || self.retry.is_none() {
             return Ok(());
         }
-        // Otherwise every response would be stale, and cause another.
+
+        // If the same row hashed differently each time, every response would be stale and cause another subscription.
         if self.current_row(context, key)?.1 != hash {
             return Err("a foreign-key join needs a serde that gives equal left values equal bytes".into());
         }
+
         let Some((sink, retry)) = &mut self.retry else { return Ok(()) };
         let Some(foreign_key) = row.as_ref().and_then(|row| (retry.foreign_key)(key, row)) else {
             return context.forward(&flow.with_value(None::<&J>));
         };
-        // A deletion here could be wrong: the response to the current row may have come first, from another partition.
+
+        // Subscribe again instead of deleting the result. A deletion could be wrong, because the response to the
+        // current row may already have arrived from another partition.
         let subscription = Subscription {
             hash,
-            instruction: Instruction::SubscribeAndTell,
-            key: retry.keys.serialize(&self.own, key)?,
+            instruction: Instruction::SubscribeAndRespond,
+            key: retry.keys.serialize(&self.primary_key_topic, key)?,
             partition: Some(context.state.record.partition),
         };
         sink.process(context, &flow.with_key(Some(&foreign_key)).with_value(Some(&subscription)))
     }
 }
 
+/// Creates a sink node that writes to an internal topic.
 fn write_to<K: 'static, V: 'static>(name: &str, topic: &str, produced: Produced<K, V>) -> GraphNode {
     let (node, topic) = (name.to_owned(), topic.to_owned());
     let write = move |topology: &mut Topology, placement: &Placement| {
@@ -538,6 +588,7 @@ fn write_to<K: 'static, V: 'static>(name: &str, topic: &str, produced: Produced<
     GraphNode::new(name, Arc::new(write))
 }
 
+/// Creates a source node that reads an internal topic.
 fn read_from<K: 'static, V: 'static>(
     name: &str,
     topic: &str,

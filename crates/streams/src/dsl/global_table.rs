@@ -63,6 +63,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.join_globally(table, select, true, Arc::new(move |value, row| Some(join(value, row))))
     }
 
+    /// Adds the node that looks up each record in the global table's store.
     fn join_globally<G: 'static, R: 'static, J: 'static>(
         &self,
         table: &GlobalKTable<G, R>,
@@ -79,6 +80,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     context.drop_record("it has no value");
                     return Ok(());
                 };
+
                 let row = match &key {
                     Some(key) => rows.get(context, &rows.key(key)?, None)?,
                     None if is_left => None,
@@ -87,10 +89,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                         return Ok(());
                     }
                 };
+
                 let joined = join(value, row.as_ref().map(|(row, _)| row));
                 joined.map_or(Ok(()), |joined| context.forward(&flow.with_value(Some(&joined))))
             }))
         });
+
         let mut graph = self.place.graph.lock();
         let name = graph.name(self.place.next.name.as_deref(), "KSTREAM-LEFTJOIN-");
         let mut node = GraphNode::processor(&name, make, no_stores(), Vec::new());

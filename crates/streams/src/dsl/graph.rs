@@ -26,6 +26,7 @@ pub(crate) struct Placement {
     pub(crate) reuses_source_topics: bool,
 }
 
+/// Adds a graph node's sources, processors, sinks and stores to the topology.
 pub(crate) type Write = Arc<dyn Fn(&mut Topology, &Placement) -> Result<()> + Send + Sync>;
 
 type Check = Arc<dyn Fn(&Topology) -> Result<()> + Send + Sync>;
@@ -33,6 +34,7 @@ type Check = Arc<dyn Fn(&Topology) -> Result<()> + Send + Sync>;
 /// Notifies a node that the named parent table is versioned.
 pub(crate) type Versioned = Arc<dyn Fn(&str) + Send + Sync>;
 
+/// What the passes of [`Graph::build`] need to know about a node.
 #[derive(Clone, Default)]
 pub(crate) enum Role {
     #[default]
@@ -42,9 +44,9 @@ pub(crate) enum Role {
         topics: Vec<String>,
     },
     Repartition,
-    /// Behaves differently downstream of a versioned table.
+    /// A node that behaves differently downstream of a versioned table, with the callback that tells it so.
     Versioned(Versioned),
-    /// Not allowed downstream of a versioned table.
+    /// A `suppress` node, which is not allowed downstream of a versioned table.
     Suppress,
     /// A stream-stream join, with the name of the other side's window node.
     StreamJoin {
@@ -61,7 +63,9 @@ pub(crate) struct GraphNode {
     write: Write,
     parents: Vec<usize>,
     children: Vec<usize>,
+    /// The node's position in build order; lower values are added to the topology first.
     priority: usize,
+    /// Whether the node has been added to the topology.
     written: bool,
     is_self_join: bool,
     /// Whether the output table is versioned; `None` inherits from the parents.
@@ -118,6 +122,8 @@ impl GraphNode {
     }
 }
 
+/// Returns the stores that a node owns. The call is made at build time, because a later operator may force a table to
+/// be materialized.
 pub(crate) type OwnStores = Arc<dyn Fn() -> Vec<StoreSpec> + Send + Sync>;
 
 pub(crate) fn no_stores() -> OwnStores {
@@ -135,8 +141,8 @@ const ROOT: usize = 0;
 pub(crate) struct Graph {
     nodes: Vec<GraphNode>,
     /// The next name index. Explicit names consume one too, so naming a node does not shift later names.
-    numbers: usize,
-    priorities: usize,
+    next_name_index: usize,
+    next_priority: usize,
     copartitioned: Vec<BTreeSet<String>>,
     internal_topics: Vec<String>,
     /// Invalid DSL calls. `build` fails with the first.
@@ -150,8 +156,8 @@ impl Graph {
         root.written = true;
         Self {
             nodes: vec![root],
-            numbers: 0,
-            priorities: 0,
+            next_name_index: 0,
+            next_priority: 0,
             copartitioned: Vec::new(),
             internal_topics: Vec::new(),
             problems: Vec::new(),
@@ -161,22 +167,23 @@ impl Graph {
 
     /// Generates a name such as `KSTREAM-FILTER-0000000003`.
     pub(crate) fn generate(&mut self, prefix: &str) -> String {
-        self.numbers += 1;
-        format!("{prefix}{:010}", self.numbers - 1)
+        self.next_name_index += 1;
+        format!("{prefix}{:010}", self.next_name_index - 1)
     }
 
-    /// The given name or a generated one.
+    /// Returns the given name, or else a generated one. Consumes a name index in both cases.
     pub(crate) fn name(&mut self, given: Option<&str>, prefix: &str) -> String {
         let generated = self.generate(prefix);
         given.map_or(generated, str::to_owned)
     }
 
-    /// The given name with a suffix, or a generated one.
+    /// Returns the given name with `suffix`, or else a generated one. Consumes a name index in both cases.
     pub(crate) fn name_part(&mut self, given: Option<&str>, suffix: &str, prefix: &str) -> String {
         let generated = self.generate(prefix);
         given.map_or(generated, |name| format!("{name}{suffix}"))
     }
 
+    /// Returns the store's given name, or else a generated one. Only a generated name consumes a name index.
     pub(crate) fn store_name(&mut self, materialized: &Materialized, prefix: &str) -> String {
         match &materialized.name {
             Some(name) => name.clone(),
@@ -196,8 +203,8 @@ impl Graph {
                 self.nodes[*parent].children.push(child);
                 self.nodes[child].parents.push(*parent);
             }
-            self.nodes[child].priority = self.priorities;
-            self.priorities += 1;
+            self.nodes[child].priority = self.next_priority;
+            self.next_priority += 1;
         }
     }
 
@@ -219,6 +226,7 @@ impl Graph {
         self.internal_topics.push(topic.to_owned());
     }
 
+    /// Records an invalid DSL call, which `build` reports.
     pub(crate) fn problem(&mut self, text: String) {
         self.problems.push(text);
     }
@@ -231,18 +239,24 @@ impl Graph {
     }
 
     /// Returns the grace period of the windows upstream of a node.
-    pub(crate) fn window_grace(&self, node: usize, below: &str) -> Result<i64, String> {
-        let one = &self.nodes[node];
-        if let Some(grace) = one.grace {
+    pub(crate) fn window_grace(&self, node: usize, downstream_chain: &str) -> Result<i64, String> {
+        let current = &self.nodes[node];
+        if let Some(grace) = current.grace {
             return Ok(grace);
         }
-        let chain = if below.is_empty() { one.name.clone() } else { format!("{}->{below}", one.name) };
-        if node == ROOT || one.parents.is_empty() {
+
+        let chain = if downstream_chain.is_empty() {
+            current.name.clone()
+        } else {
+            format!("{}->{downstream_chain}", current.name)
+        };
+        if node == ROOT || current.parents.is_empty() {
             return Err(format!(
                 "Window close time is only defined for windowed computations. Got [{chain}]."
             ));
         }
-        let graces = one.parents.iter().map(|parent| self.window_grace(*parent, &chain));
+
+        let graces = current.parents.iter().map(|parent| self.window_grace(*parent, &chain));
         graces.collect::<Result<Vec<_>, _>>().map(|graces| graces.into_iter().max().unwrap_or_default())
     }
 
@@ -252,12 +266,15 @@ impl Graph {
             return Err(Error::Topology(problem.clone()));
         }
         self.store_requests.iter().try_for_each(|request| request.check())?;
+
+        // The passes change a copy, so that the builder can be extended and built again.
         let mut graph = self.clone();
         graph.merge_sources()?;
         if optimized {
             graph.find_self_joins();
         }
-        graph.tell_about_versions()?;
+        graph.propagate_versioning()?;
+
         let mut topology = Topology::default();
         graph.internal_topics.iter().for_each(|topic| topology.add_internal_topic(topic, None));
         graph.write(&mut topology, optimized)?;
@@ -266,6 +283,7 @@ impl Graph {
         Ok(topology)
     }
 
+    /// Adds the nodes to the topology in priority order. A node is added only after all of its parents.
     fn write(&mut self, topology: &mut Topology, reuses_source_topics: bool) -> Result<()> {
         let mut queue = BinaryHeap::from([Reverse((0, ROOT))]);
         while let Some(Reverse((_, index))) = queue.pop() {
@@ -281,6 +299,7 @@ impl Graph {
                 (node.write)(topology, &placement)?;
                 self.nodes[index].written = true;
             }
+
             for child in &self.nodes[index].children {
                 queue.push(Reverse((self.nodes[*child].priority, *child)));
             }
@@ -288,6 +307,7 @@ impl Graph {
         Ok(())
     }
 
+    /// Returns whether any node downstream of this node accepts null keys.
     fn has_null_keys_below(&self, index: usize) -> bool {
         let mut below = self.nodes[index].children.iter();
         below.any(|child| self.nodes[*child].takes_null_keys || self.has_null_keys_below(*child))
@@ -301,15 +321,15 @@ impl Graph {
             let topics = topics.clone();
             match kept.iter().find(|(other, _)| topics.iter().any(|topic| other.contains(topic))) {
                 None => kept.push((topics, index)),
-                Some((other, main)) if *other == topics => {
-                    let main = *main;
+                Some((other, surviving)) if *other == topics => {
+                    let surviving = *surviving;
                     self.nodes[ROOT].children.retain(|child| *child != index);
                     for child in std::mem::take(&mut self.nodes[index].children) {
                         // The surviving source goes last among the parents, as in Kafka Streams.
                         self.nodes[child].parents.retain(|parent| *parent != index);
-                        if !self.nodes[main].children.contains(&child) {
-                            self.nodes[main].children.push(child);
-                            self.nodes[child].parents.push(main);
+                        if !self.nodes[surviving].children.contains(&child) {
+                            self.nodes[surviving].children.push(child);
+                            self.nodes[child].parents.push(surviving);
                         }
                     }
                 }
@@ -338,12 +358,13 @@ impl Graph {
         }
     }
 
-    fn tell_about_versions(&self) -> Result<()> {
+    /// Notifies the nodes that have a versioned parent, and refuses a `suppress` below a versioned table.
+    fn propagate_versioning(&self) -> Result<()> {
         for (index, node) in self.nodes.iter().enumerate() {
             match &node.role {
-                Role::Versioned(tell) => {
+                Role::Versioned(mark_versioned) => {
                     let versioned = node.parents.iter().filter(|parent| self.is_versioned(**parent));
-                    versioned.for_each(|parent| tell(&self.nodes[*parent].name));
+                    versioned.for_each(|parent| mark_versioned(&self.nodes[*parent].name));
                 }
                 Role::Suppress if self.is_below_versioned(index) => {
                     return Err(Error::Topology(format!(
@@ -401,12 +422,13 @@ pub(crate) struct Place {
     pub(crate) graph: Shared,
     pub(crate) node: usize,
     pub(crate) name: String,
-    /// The sources of its sub-topology.
+    /// The names of the source nodes of the node's sub-topology.
     pub(crate) sources: BTreeSet<String>,
     pub(crate) next: Next,
 }
 
 impl Place {
+    /// Returns the position at another node of the same sub-topology, without options for the next operator.
     pub(crate) fn at(&self, node: usize, name: String) -> Self {
         Self { graph: self.graph.clone(), node, name, sources: self.sources.clone(), next: Next::default() }
     }
@@ -425,7 +447,7 @@ impl Place {
         self.at(node, name)
     }
 
-    /// Requires the source topics of both to be co-partitioned. Returns the union of their sources.
+    /// Requires the source topics of `self` and `other` to be co-partitioned. Returns the union of their sources.
     pub(crate) fn copartition(&self, other: &Place) -> BTreeSet<String> {
         let all: BTreeSet<String> = self.sources.union(&other.sources).cloned().collect();
         self.graph.lock().copartition(all.clone());

@@ -11,7 +11,7 @@ use crate::task::{Call, Data};
 use crate::topology::Make;
 
 impl<K: Clone + Send + 'static, V: Clone + 'static> KStream<K, V> {
-    /// Maps each value with an async function, such as a call to another service. Up to `most` records per
+    /// Maps each value with an async function, such as a call to another service. Up to `max_in_flight` records per
     /// partition are in flight at once, and results keep the event-time order. Errors, and calls that exceed
     /// [`async_timeout`](crate::StreamsOptions::async_timeout), go to the application's error handler.
     ///
@@ -31,7 +31,7 @@ impl<K: Clone + Send + 'static, V: Clone + 'static> KStream<K, V> {
     /// ```
     pub fn map_values_async<R, F>(
         &self,
-        most: usize,
+        max_in_flight: usize,
         map: impl Fn(V) -> F + Send + Sync + 'static,
     ) -> KStream<K, R>
     where
@@ -41,7 +41,7 @@ impl<K: Clone + Send + 'static, V: Clone + 'static> KStream<K, V> {
         let map = Arc::new(map);
         let make: Make = Arc::new(move |_| {
             let (map, types) = (map.clone(), PhantomData);
-            Ok(Box::new(AsyncMap::<K, V, _> { map, most: most.max(1), types }))
+            Ok(Box::new(AsyncMap::<K, V, _> { map, max_in_flight: max_in_flight.max(1), types }))
         });
         let place = self.place.step("KSTREAM-MAPVALUES-", make);
         KStream::new(place, self.repartition_required, self.keys.clone(), None)
@@ -50,7 +50,7 @@ impl<K: Clone + Send + 'static, V: Clone + 'static> KStream<K, V> {
 
 struct AsyncMap<K, V, M> {
     map: Arc<M>,
-    most: usize,
+    max_in_flight: usize,
     types: PhantomData<fn(K, V)>,
 }
 
@@ -70,6 +70,6 @@ where
     }
 
     fn concurrency(&self) -> Option<usize> {
-        Some(self.most)
+        Some(self.max_in_flight)
     }
 }

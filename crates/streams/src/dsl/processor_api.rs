@@ -191,6 +191,7 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
         let state = &mut *self.context.state;
         let id = state.next_schedule;
         state.next_schedule += 1;
+
         // Stream-time punctuations are aligned to the epoch, so that all tasks use the same times.
         let at = match kind {
             PunctuationType::StreamTime => 0,
@@ -202,7 +203,7 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
 
     /// Cancels a scheduled punctuation.
     pub fn cancel(&mut self, schedule: ScheduleId) {
-        self.context.state.schedules.retain(|one| one.id != schedule.0);
+        self.context.state.schedules.retain(|scheduled| scheduled.id != schedule.0);
     }
 
     /// Requests a commit as soon as possible.
@@ -212,7 +213,8 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
 
     /// Returns the task's stream time: the highest record timestamp so far, or -1 before the first record.
     pub fn stream_time(&self) -> i64 {
-        // Later records may have been read while this one waited for an async call.
+        // The task's stream time may include later records, which were read while this record waited for an async
+        // call.
         self.context.state.stream_time.min(self.context.state.record.order.stream_time)
     }
 
@@ -232,7 +234,8 @@ impl<'a, K: 'static, V: 'static> ProcessorContext<'a, K, V> {
         (record.partition >= 0).then_some((&record.topic, record.partition, record.offset))
     }
 
-    /// Returns all headers of the input record, if its serdes have [dropped](crate::Serde::drops_schema_id_header) one.
+    /// Returns all headers of the input record, if its serdes have [dropped](crate::Serde::drops_schema_id_header) a
+    /// schema ID header.
     pub fn original_headers(&self) -> Option<&[RecordHeader]> {
         self.context.state.record.original_headers.as_deref()
     }
@@ -329,7 +332,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KeyValueStore<'_, K, V> {
         Ok(self.entries_with_prefix(prefix, 1)?.pop())
     }
 
-    /// Like [`Self::first_with_prefix`], for the first `limit` entries. That must be positive.
+    /// Like [`Self::first_with_prefix`], for the first `limit` entries. `limit` must be positive.
     #[doc(hidden)]
     pub fn entries_with_prefix(&mut self, prefix: &K, limit: usize) -> Result<Vec<(K, V)>, BoxError> {
         let prefix = self.key(prefix)?;
@@ -339,6 +342,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KeyValueStore<'_, K, V> {
             found.push((key.clone(), value.clone()));
             found.len() < limit
         })?;
+
         let keys = K::default_serde();
         let values = V::default_serde();
         found
@@ -386,10 +390,10 @@ impl<K: DefaultSerde, V: DefaultSerde> WindowStore<'_, K, V> {
         let key = K::default_serde().serialize(&self.topic, key)?;
         let found = self.context.state.stores[self.store].window().fetch(&key, starts, Order::Ascending)?;
         let values = V::default_serde();
-        let read = |one: crate::store::window::InWindow| {
+        let read = |window: crate::store::window::WindowEntry| {
             Ok((
-                one.start,
-                from_bytes(&*values, &self.topic, Some(&one.value))?
+                window.start,
+                from_bytes(&*values, &self.topic, Some(&window.value))?
                     .expect("non-null bytes deserialize to a value"),
             ))
         };
@@ -492,6 +496,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         KStream::new(place, repartition, self.keys.clone(), None)
     }
 
+    /// Adds the node of a custom processor. Returns the node's position, and whether its input needed a repartition.
     fn add_processor<P, K2: 'static, V2: 'static>(
         &self,
         make: impl Fn() -> P + Send + Sync + 'static,
@@ -508,8 +513,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             let store =
                 |name: &String| Ok::<_, Error>((name.clone(), (setup.store(name)?, setup.changelog(name))));
             let stores = named.iter().map(store).collect::<Result<_, _>>()?;
-            Ok(Box::new(Running { processor: make(), stores, keeps_key, types: PhantomData }))
+            Ok(Box::new(ProcessorNode { processor: make(), stores, keeps_key, types: PhantomData }))
         });
+
         let mut graph = self.place.graph.lock();
         // Unlike in other operators, an explicit name does not consume a name index here.
         let name = self.place.next.name.clone().unwrap_or_else(|| graph.generate(prefix));
@@ -521,14 +527,16 @@ impl<K: 'static, V: 'static> KStream<K, V> {
 }
 
 /// A task's instance of a custom processor.
-struct Running<P, K, V, K2, V2> {
+struct ProcessorNode<P, K, V, K2, V2> {
     processor: P,
     stores: Stores,
     keeps_key: bool,
     types: PhantomData<fn(K, V, K2, V2)>,
 }
 
-impl<P: Processor<K, V, K2, V2>, K: 'static, V: 'static, K2: 'static, V2: 'static> Running<P, K, V, K2, V2> {
+impl<P: Processor<K, V, K2, V2>, K: 'static, V: 'static, K2: 'static, V2: 'static>
+    ProcessorNode<P, K, V, K2, V2>
+{
     fn run(
         &mut self,
         context: &mut Context<'_>,
@@ -545,7 +553,7 @@ impl<P: Processor<K, V, K2, V2>, K: 'static, V: 'static, K2: 'static, V2: 'stati
     }
 }
 
-impl<P, K, V, K2, V2> Node for Running<P, K, V, K2, V2>
+impl<P, K, V, K2, V2> Node for ProcessorNode<P, K, V, K2, V2>
 where
     P: Processor<K, V, K2, V2>,
     K: 'static,

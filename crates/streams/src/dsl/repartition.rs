@@ -42,6 +42,8 @@ pub(crate) fn through_topic<K: 'static, V: 'static>(
     values: &SerdeRef<V>,
 ) -> GraphNode {
     let topic = if prefix.ends_with(SUFFIX) { prefix.to_owned() } else { format!("{prefix}{SUFFIX}") };
+
+    // The three name indexes are consumed even if the names are replaced, as in Kafka Streams.
     let mut sink = graph.generate("KSTREAM-SINK-");
     let mut filter = graph.generate("KSTREAM-FILTER-");
     let mut source = graph.generate("KSTREAM-SOURCE-");
@@ -50,12 +52,14 @@ pub(crate) fn through_topic<K: 'static, V: 'static>(
         filter = format!("{topic}-filter");
         source = format!("{topic}-source");
     }
+
     let produced = Produced::with(keys.clone(), values.clone());
     let reader = Arc::new(TopicSource {
         keys: keys.clone(),
         values: values.clone(),
         times: TimestampExtractor::FailOnInvalid,
     });
+
     let name = source.clone();
     let write = move |topology: &mut crate::topology::Topology, placement: &super::graph::Placement| {
         topology.add_internal_topic(&topic, partitions);
@@ -68,12 +72,14 @@ pub(crate) fn through_topic<K: 'static, V: 'static>(
             ))
         });
         topology.add_processor(&filter, &placement.parents, make)?;
+
         let (name, produced) = (topic.clone(), produced.clone());
         let make: Make = Arc::new(move |setup| {
             let name = setup.topic(&name);
             Ok(Box::new(TopicSink::new(Arc::new(move |_, _| name.clone()), &produced)))
         });
         topology.add_sink(&sink, Some(topic.clone()), std::slice::from_ref(&filter), make)?;
+
         topology.add_source(&source, Topics::Names(vec![topic.clone()]), reader.clone(), None, false)
     };
     GraphNode::new(&name, Arc::new(write)).with_role(Role::Repartition)
@@ -99,6 +105,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let name = node.name.clone();
         let node = graph.add_below(&[self.place.node], node);
         drop(graph);
+
         let mut place = self.place.at(node, name.clone());
         place.sources = [name].into();
         Self::new(place, false, Some(keys), Some(values))
@@ -109,11 +116,13 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         if !self.repartition_required {
             return self.clone();
         }
+
         let prefix = given.clone().unwrap_or_else(|| self.place.name.clone());
         let mut graph = self.place.graph.lock();
         let (keys, values) = (self.key_serde(), self.value_serde());
         let node = through_topic(&mut graph, &prefix, None, &keys, &values);
         let name = node.name.clone();
+
         let mut shared = self.repartitioned.lock();
         let node = match *shared {
             Some(node) if prefix == self.place.name => node,
@@ -121,6 +130,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         };
         *shared = Some(node);
         drop(graph);
+
         let mut place = self.place.at(node, name.clone());
         place.sources = [name].into();
         Self::new(place, false, Some(keys), Some(values))

@@ -14,7 +14,7 @@ use super::graph::{GraphNode, stores};
 use super::processor_api::KeyValueStore;
 use super::store_request::StoreUse;
 use super::table::{Getter, KTable, TableNode, View};
-use super::time_windows::{Closing, IntoWindowed, WindowSpec};
+use super::time_windows::{FinalResults, IntoWindowed, WindowSpec};
 use crate::error::{BoxError, Error, Result};
 use crate::processor_node::{Context, Flow, step};
 use crate::serdes::{DefaultSerde, SerdeRef, SessionWindowed};
@@ -83,8 +83,8 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
 
     /// Counts the records per key and session.
     pub fn count(&self) -> KTable<Windowed<K>, i64> {
-        self.stream.burn_number_of_count();
-        let merge = |_: &K, one: Option<i64>, other| one.unwrap_or_default() + other;
+        self.stream.skip_name_index_of_count();
+        let merge = |_: &K, first: Option<i64>, second| first.unwrap_or_default() + second;
         self.fold("KSTREAM-AGGREGATE-", Fold::count(), Arc::new(merge), None)
     }
 
@@ -96,14 +96,14 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         let reduce = Arc::new(reduce);
         let merge = {
             let reduce = reduce.clone();
-            move |_: &K, one: Option<V>, other: V| match one {
-                None => other,
-                Some(one) => reduce(one, &other),
+            move |_: &K, first: Option<V>, second: V| match first {
+                None => second,
+                Some(first) => reduce(first, &second),
             }
         };
         self.fold(
             "KSTREAM-REDUCE-",
-            Fold::reduce(move |one, other| reduce(one, other)),
+            Fold::reduce(move |first, second| reduce(first, second)),
             Arc::new(merge),
             None,
         )
@@ -120,7 +120,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         self.aggregate_with_side_store(initial, add, merge, None)
     }
 
-    /// Like [`Self::aggregate`].
+    /// Like [`Self::aggregate`], with an optional side store for the large parts of the aggregates.
     #[doc(hidden)]
     pub fn aggregate_with_side_store<A: DefaultSerde>(
         &self,
@@ -129,9 +129,9 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         merge: impl Fn(&K, A, A) -> A + Send + Sync + 'static,
         side: Option<Arc<dyn SessionSideStore<A>>>,
     ) -> KTable<Windowed<K>, A> {
-        let merge = move |key: &K, one: Option<A>, other| match one {
-            Some(one) => merge(key, one, other),
-            None => other,
+        let merge = move |key: &K, first: Option<A>, second| match first {
+            Some(first) => merge(key, first, second),
+            None => second,
         };
         self.fold("KSTREAM-AGGREGATE-", Fold::aggregate(initial, add), Arc::new(merge), side)
     }
@@ -149,6 +149,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         let mut graph = place.graph.lock();
         let store = graph.store_name(&materialized, prefix);
         let name = graph.name(place.next.name.as_deref(), prefix);
+
         let spec = session_spec(&materialized, store, self.windows, self.emit, self.stream.keys.clone());
         let connected = side.iter().map(|side| side.name().to_owned()).collect();
         let table = SessionTable { spec, side, sends_old_values: Arc::default() };
@@ -159,6 +160,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SessionWindowedKStream<K, V> {
         node.grace = Some(retention.saturating_add(1));
         let place = self.stream.add(&mut graph, &table.spec.store.name, node);
         drop(graph);
+
         let keys = Arc::new(SessionWindowed(self.stream.keys.clone()));
         KTable::new(place, Arc::new(table), keys, A::default_serde())
     }
@@ -265,13 +267,15 @@ impl<K: Clone + 'static, A: 'static> SessionTable<K, A> {
                 fold: fold.clone(),
                 merge: merge.clone(),
                 sends_old_values: old.load(Ordering::Relaxed),
-                closing: (emit == EmitStrategy::OnWindowClose).then(|| Closing::new(&spec.store.name)),
+                final_results: (emit == EmitStrategy::OnWindowClose)
+                    .then(|| FinalResults::new(&spec.store.name)),
             };
             Ok(step(move |context, flow| aggregator.process(context, flow)))
         })
     }
 }
 
+/// A side store, resolved for one task.
 struct OpenSideStore<A> {
     owner: Arc<dyn SessionSideStore<A>>,
     store: usize,
@@ -291,6 +295,7 @@ impl<A> OpenSideStore<A> {
     }
 }
 
+/// The node of a session aggregation in one task.
 struct Aggregator<K, V, A> {
     side: Option<OpenSideStore<A>>,
     store: TypedSessions<K, A>,
@@ -298,7 +303,8 @@ struct Aggregator<K, V, A> {
     fold: Fold<K, V, A>,
     merge: Merge<K, A>,
     sends_old_values: bool,
-    closing: Option<Closing>,
+    /// Present if only final results are emitted.
+    final_results: Option<FinalResults>,
 }
 
 impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
@@ -311,51 +317,64 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             context.drop_record("it has no value");
             return Ok(());
         }
+
         let (time, gap) = (flow.timestamp, self.windows.gap);
         let close_time = context.close_time(
             self.store.store,
             time,
             self.windows.grace.saturating_add(gap),
-            self.closing.is_some(),
+            self.final_results.is_some(),
         );
+
+        // The stream time advances, and the sessions that are closed as of `close_time` are emitted.
         context.advance_time(self.store.store, time);
-        self.close(context, flow, close_time)?;
+        self.emit_closed_sessions(context, flow, close_time)?;
+
+        // Merge the sessions within the gap of the record into one session, which also covers the record.
         let bytes = self.store.keys.serialize(&self.store.topic, key)?;
-        let near = context.state.stores[self.store.store].session().find(&bytes, time - gap, time + gap)?;
-        let alone = Window { start: time, end: time };
-        let mut session = alone;
+        let nearby_sessions =
+            context.state.stores[self.store.store].session().find(&bytes, time - gap, time + gap)?;
+        let record_session = Window { start: time, end: time };
+        let mut session = record_session;
         let mut aggregate = (self.fold.initial)();
-        for (other, value) in &near {
+        for (other, value) in &nearby_sessions {
             aggregate = Some((self.merge)(key, aggregate, self.store.value(value)?));
             session = Window { start: session.start.min(other.start), end: session.end.max(other.end) };
         }
+
         if session.end < close_time {
             context.drop_late_record("its session is closed");
-        } else {
-            // It is aggregated, but counts as late if it may belong to a session that has expired or was emitted as final.
-            let reopens = self.closing.is_some() && near.iter().any(|(other, _)| other.end < close_time);
-            context.state.late +=
-                u64::from(reopens || session.start == time && (time - gap).max(0) < close_time);
-            if session != alone {
-                for (other, value) in near {
-                    self.store.put(context, &bytes, other, None, time)?;
-                    let old = self.sends_old_values.then(|| self.store.value(&value)).transpose()?;
-                    self.forward(context, flow, key, other, None, old.as_ref())?;
-                }
-            }
-            let mut aggregate = self.fold.add(key, flow.value::<V>(), aggregate);
-            if let Some(side) = &self.side {
-                let mut store = KeyValueStore::new(context.reborrow(), side.store, side.topic.clone());
-                let expired_before = time.saturating_sub(side.session_retention);
-                side.owner.settle(&mut aggregate, session.end, expired_before, &mut store)?;
-            }
-            self.store.put(context, &bytes, session, Some(&aggregate), time)?;
-            self.forward(context, flow, key, session, Some(&aggregate), None)?;
+            return Ok(());
         }
-        Ok(())
+
+        // The record is aggregated, but counts as late if it may belong to a session that has expired or was emitted
+        // as final.
+        let reopens =
+            self.final_results.is_some() && nearby_sessions.iter().any(|(other, _)| other.end < close_time);
+        let may_miss_earlier_session = session.start == time && (time - gap).max(0) < close_time;
+        context.state.late += u64::from(reopens || may_miss_earlier_session);
+
+        // The merged sessions are deleted before the session that replaces them is stored and forwarded.
+        if session != record_session {
+            for (other, value) in nearby_sessions {
+                self.store.put(context, &bytes, other, None, time)?;
+                let old = self.sends_old_values.then(|| self.store.value(&value)).transpose()?;
+                self.forward(context, flow, key, other, None, old.as_ref())?;
+            }
+        }
+
+        let mut aggregate = self.fold.add(key, flow.value::<V>(), aggregate);
+        if let Some(side) = &self.side {
+            let mut store = KeyValueStore::new(context.reborrow(), side.store, side.topic.clone());
+            let expired_before = time.saturating_sub(side.session_retention);
+            side.owner.settle(&mut aggregate, session.end, expired_before, &mut store)?;
+        }
+        self.store.put(context, &bytes, session, Some(&aggregate), time)?;
+        self.forward(context, flow, key, session, Some(&aggregate), None)
     }
 
-    /// Forwards without headers, as Kafka Streams does.
+    /// Forwards a session's change, unless only final results are emitted. The change has no headers, as in Kafka
+    /// Streams.
     fn forward(
         &self,
         context: &mut Context<'_>,
@@ -365,7 +384,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         new: Option<&A>,
         old: Option<&A>,
     ) -> Result<(), BoxError> {
-        if self.closing.is_some() {
+        if self.final_results.is_some() {
             return Ok(());
         }
         let windowed = Windowed { key: key.clone(), window };
@@ -373,13 +392,20 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         context.forward(&Flow { headers: &[], ..change })
     }
 
-    fn close(&self, context: &mut Context<'_>, flow: &Flow<'_>, close_time: i64) -> Result<(), BoxError> {
-        let Some(closing) = &self.closing else { return Ok(()) };
-        let Some(closed) = closing.is_due(context, close_time) else { return Ok(()) };
+    /// If only final results are emitted, forwards the sessions that have closed since the last call.
+    fn emit_closed_sessions(
+        &self,
+        context: &mut Context<'_>,
+        flow: &Flow<'_>,
+        close_time: i64,
+    ) -> Result<(), BoxError> {
+        let Some(final_results) = &self.final_results else { return Ok(()) };
+        let Some(closed) = final_results.is_due(context, close_time) else { return Ok(()) };
         let (first, last) = (closed.unwrap_or_default().max(0), close_time - 1);
         if last < 0 || last < first {
             return Ok(());
         }
+
         let ended = context.state.stores[self.store.store].session().ended(first, last)?;
         for (key, window, value) in ended {
             let key = self.store.keys.deserialize(&self.store.topic, &key)?;
@@ -388,7 +414,8 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             let change = flow.with_key(Some(&windowed)).with_change(Some(&value), None);
             context.forward(&change.at(window.end))?;
         }
-        closing.done(context, close_time);
+
+        final_results.done(context, close_time);
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use super::aggregate::{Fold, KGroupedStream};
 use super::table::KTable;
-use super::time_windows::{Closing, Found, IntoWindowed, TypedWindows, WindowTable};
+use super::time_windows::{FinalResults, Found, IntoWindowed, TypedWindows, WindowTable};
 use crate::error::BoxError;
 use crate::processor_node::{Context, Flow, step};
 use crate::serdes::DefaultSerde;
@@ -107,25 +107,29 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SlidingWindowedKStream<K, V> {
                 windows,
                 fold: fold.clone(),
                 sends_old_values: old.load(Ordering::Relaxed),
-                closing: (emit == EmitStrategy::OnWindowClose).then(|| Closing::new(&spec.store.name)),
+                final_results: (emit == EmitStrategy::OnWindowClose)
+                    .then(|| FinalResults::new(&spec.store.name)),
             };
             Ok(step(move |context, flow| aggregator.process(context, flow)))
         })
     }
 }
 
+/// The node of a sliding-window aggregation in one task.
 struct Aggregator<K, V, A> {
     store: TypedWindows<K, A>,
     windows: SlidingWindows,
     fold: Fold<K, V, A>,
     sends_old_values: bool,
-    closing: Option<Closing>,
+    /// Present if only final results are emitted.
+    final_results: Option<FinalResults>,
 }
 
 /// The input record, with the data needed to update its windows.
 struct Arrival<'a, K, V> {
     flow: &'a Flow<'a>,
     key: &'a K,
+    /// The serialized key.
     bytes: Bytes,
     value: &'a V,
     close_time: i64,
@@ -137,23 +141,28 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             context.drop_record("it has no key or no value");
             return Ok(());
         };
+
         let (difference, time) = (self.windows.difference, flow.timestamp);
-        let close_time = self.store.close_time(context, time, self.windows.grace, self.closing.as_ref());
+        let close_time =
+            self.store.close_time(context, time, self.windows.grace, self.final_results.as_ref());
         if time.saturating_add(difference) < close_time {
             context.drop_late_record("its windows are closed");
             return Ok(());
         }
+
         let arrival = Arrival { flow, key, bytes: self.store.key(key)?, value, close_time };
         if time < difference {
             // Kafka Streams does not emit final results after an early record.
             self.store.advance_time(context, time);
             return self.process_early(context, &arrival);
         }
-        if let Some(closing) = &self.closing {
+
+        if let Some(final_results) = &self.final_results {
             let first = |closed: i64| (closed - difference).max(0);
             let last = close_time - difference - 1;
-            closing.emit(context, flow, &self.store, close_time, (first, last), difference)?;
+            final_results.emit(context, flow, &self.store, close_time, (first, last), difference)?;
         }
+
         self.store.advance_time(context, time);
         self.process_in_windows(context, &arrival)
     }
@@ -168,11 +177,12 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         let (difference, time) = (self.windows.difference, arrival.flow.timestamp);
         let starts = (time - 2 * difference).max(0)..=time + 1;
         let windows = self.store.fetch(context, &arrival.bytes, starts, Order::Descending)?;
-        let mut seen = BTreeSet::new();
-        let (mut left, mut right, mut previous) = (None, None, None);
+
+        let mut existing_starts = BTreeSet::new();
+        let (mut left, mut right, mut previous_record_time) = (None, None, None);
         let (mut has_left, mut has_right) = (false, false);
         for (start, aggregate, newest) in windows {
-            seen.insert(start);
+            existing_starts.insert(start);
             let end = start + difference;
             if start == time + 1 {
                 has_right = true;
@@ -188,27 +198,35 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
                     // An earlier record had the same timestamp, so its windows already exist.
                     return Ok(());
                 }
-                previous = Some(newest);
+                previous_record_time = Some(newest);
             } else {
                 left = Some(aggregate);
-                previous = Some(newest);
+                previous_record_time = Some(newest);
                 break;
             }
         }
-        if let Some(previous) = previous {
-            let start = previous + 1;
-            if !seen.contains(&start) && start + difference >= time {
+
+        // Create the right window of the previous record, if the window is missing and contains this record.
+        if let Some(previous_record_time) = previous_record_time {
+            let start = previous_record_time + 1;
+            if !existing_starts.contains(&start) && start + difference >= time {
                 self.update(context, arrival, start, (self.fold.initial)(), time)?;
             }
         }
+
+        // Create this record's left window. That window also holds the earlier records, if the previous one lies in
+        // it.
         if !has_left {
-            let holds_previous = previous.is_some_and(|previous| time - difference <= previous);
+            let holds_previous = previous_record_time
+                .is_some_and(|previous_record_time| time - difference <= previous_record_time);
             let aggregate = if holds_previous { left } else { (self.fold.initial)() };
             self.update(context, arrival, time - difference, aggregate, time)?;
         }
+
+        // Create this record's right window, if a later record falls into it.
         match right {
             Some((aggregate, newest)) if !has_right && newest > time => {
-                self.open_right(context, arrival, &aggregate, newest)
+                self.create_right_window(context, arrival, &aggregate, newest)
             }
             _ => Ok(()),
         }
@@ -219,14 +237,16 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
     fn process_early(&self, context: &mut Context<'_>, arrival: &Arrival<'_, K, V>) -> Result<(), BoxError> {
         let time = arrival.flow.timestamp;
         let windows = self.store.fetch(context, &arrival.bytes, 0..=time + 1, Order::Ascending)?;
-        let mut seen = BTreeSet::new();
-        let (mut combined, mut right, mut previous): (Option<Found<A>>, Option<i64>, _) = (None, None, None);
+
+        let mut existing_starts = BTreeSet::new();
+        let (mut combined, mut right, mut previous_record_time): (Option<Found<A>>, Option<i64>, _) =
+            (None, None, None);
         let mut has_right = false;
         for (start, aggregate, newest) in windows {
-            seen.insert(start);
+            existing_starts.insert(start);
             if start == 0 {
                 if newest < time {
-                    previous = Some(newest);
+                    previous_record_time = Some(newest);
                 }
                 combined = Some((start, aggregate, newest));
             } else if start <= time {
@@ -235,7 +255,10 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
                 has_right = true;
             }
         }
-        let after = seen.range(1..=time).copied().collect::<Vec<_>>();
+
+        // Update the windows that start after 0 and contain the record. The aggregate for the record's right window is
+        // read first, because that window must not include the record.
+        let after = existing_starts.range(1..=time).copied().collect::<Vec<_>>();
         let mut aggregate_right = match right {
             Some(start) => self.store.fetch_one(context, &arrival.bytes, start)?,
             None => None,
@@ -245,6 +268,8 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
                 self.update(context, arrival, start, Some(aggregate), newest)?;
             }
         }
+
+        // Create this record's right window, if a later record falls into it.
         if aggregate_right.is_none() && combined.as_ref().is_some_and(|(_, _, newest)| *newest > time) {
             aggregate_right = self.store.fetch_one(context, &arrival.bytes, 0)?;
         }
@@ -252,13 +277,17 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             && !has_right
             && newest > time
         {
-            self.open_right(context, arrival, &aggregate, newest)?;
+            self.create_right_window(context, arrival, &aggregate, newest)?;
         }
-        if let Some(start) = previous.map(|previous| previous + 1)
-            && !seen.contains(&start)
+
+        // Create the right window of the previous record, if the window is missing.
+        if let Some(start) = previous_record_time.map(|previous_record_time| previous_record_time + 1)
+            && !existing_starts.contains(&start)
         {
             self.update(context, arrival, start, (self.fold.initial)(), time)?;
         }
+
+        // Update the window that all early records share.
         match combined {
             None => self.update(context, arrival, 0, (self.fold.initial)(), time),
             Some((_, aggregate, newest)) => self.update(context, arrival, 0, Some(aggregate), newest),
@@ -266,7 +295,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
     }
 
     /// Creates the record's right window, which aggregates the records after it.
-    fn open_right(
+    fn create_right_window(
         &self,
         context: &mut Context<'_>,
         arrival: &Arrival<'_, K, V>,
@@ -293,10 +322,12 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             context.drop_late_record("its window is closed");
             return Ok(());
         }
+
         let time = arrival.flow.timestamp;
         let newest = if before.is_none() { time } else { time.max(newest) };
         let old = before.as_ref().filter(|_| self.sends_old_values).map(|old| self.store.copy(old));
         let old = old.transpose()?;
+
         let new = self.fold.add(arrival.key, Some(arrival.value), before);
         if !self.store.put(context, &arrival.bytes, Some(&new), start, newest)? {
             return Ok(());
@@ -304,6 +335,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         self.forward(context, arrival, start, &new, old.as_ref(), newest)
     }
 
+    /// Forwards a window's change, unless only final results are emitted.
     fn forward(
         &self,
         context: &mut Context<'_>,
@@ -313,7 +345,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         old: Option<&A>,
         timestamp: i64,
     ) -> Result<(), BoxError> {
-        if self.closing.is_some() {
+        if self.final_results.is_some() {
             return Ok(());
         }
         let window = Window { start, end: start + self.windows.difference };

@@ -9,7 +9,7 @@ use crate::store::Materialized;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum StoreUse {
     Table,
-    /// Windows or sessions, which must be retained this long.
+    /// A window or session store, whose retention must be at least `retention` milliseconds.
     Windows {
         retention: i64,
     },
@@ -28,6 +28,7 @@ impl StoreRequest {
         Self { options, uses: Mutex::default() }
     }
 
+    /// Records that an operator applies the options to a store of this kind, and returns the options.
     pub(super) fn apply(&self, kind: StoreUse) -> Materialized {
         self.uses.lock().push(kind);
         self.options.clone()
@@ -43,6 +44,7 @@ impl StoreRequest {
                  `.materialized(…).count()`"
             );
         }
+
         for kind in uses.iter() {
             match (*kind, self.options.retention, self.options.history) {
                 (StoreUse::Windows { retention }, Some(kept), _) if kept < retention => {

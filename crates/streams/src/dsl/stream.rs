@@ -16,9 +16,10 @@ use crate::topology::Make;
 
 /// A record stream. Each operator returns a new stream, and a stream can feed several operators.
 ///
-/// Keys may be absent, so functions get them as `Option<&K>`. They are never called for a tombstone (a null value).
-/// Tombstones pass [`filter`](Self::filter), [`map_values`](Self::map_values) and [`peek`](Self::peek) unchanged. A step that needs the
-/// value for a new key or new records drops, logs and counts them. To process tombstones, read the topic with values of type `Option<V>`.
+/// Keys may be absent, so the operators' functions get a key as `Option<&K>`. The functions are never called for a
+/// tombstone (a null value). Tombstones pass [`filter`](Self::filter), [`map_values`](Self::map_values) and
+/// [`peek`](Self::peek) unchanged. A step that needs the value for a new key or new records drops, logs and counts
+/// tombstones. To process tombstones, read the topic with values of type `Option<V>`.
 pub struct KStream<K, V> {
     pub(crate) place: Place,
     /// Whether the key was changed, so that key-based operators must repartition first.
@@ -69,8 +70,8 @@ impl<K, V> KStream<K, V> {
         Self::new(self.place.clone(), self.repartition_required, Some(keys), self.values.clone())
     }
 
-    /// Declares that the records of each key are in one partition, so that aggregates and tables need no repartition. A join
-    /// would be wrong, unless that is the partition of the key.
+    /// Declares that all records of a key are in one partition, so that aggregates and tables need no repartition. A
+    /// later join is correct only if that partition is also the one that the key hashes to.
     #[doc(hidden)]
     pub fn mark_as_partitioned(&self) -> Self {
         Self::new(self.place.clone(), false, self.keys.clone(), self.values.clone())
@@ -219,13 +220,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     }
 
     /// Calls the function for each record and passes it on.
-    pub fn peek(&self, look: impl Fn(Option<&K>, &V) + Send + Sync + 'static) -> Self {
-        let look = Arc::new(look);
+    pub fn peek(&self, action: impl Fn(Option<&K>, &V) + Send + Sync + 'static) -> Self {
+        let action = Arc::new(action);
         let make: Make = Arc::new(move |_| {
-            let look = look.clone();
+            let action = action.clone();
             Ok(step(move |context, flow| {
                 if let Some(value) = flow.value::<V>() {
-                    look(flow.key(), value);
+                    action(flow.key(), value);
                 }
                 context.forward(flow)
             }))
@@ -235,19 +236,22 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     }
 
     /// Calls the function for each record. This is a terminal operator.
-    pub fn for_each(&self, act: impl Fn(Option<&K>, &V) + Send + Sync + 'static) {
+    pub fn for_each(&self, action: impl Fn(Option<&K>, &V) + Send + Sync + 'static) {
         self.try_for_each(move |key, value| {
-            act(key, value);
+            action(key, value);
             Ok(())
         });
     }
 
     /// Like [`for_each`](Self::for_each), with a fallible function.
-    pub fn try_for_each(&self, act: impl Fn(Option<&K>, &V) -> Result<(), BoxError> + Send + Sync + 'static) {
-        let act = Arc::new(act);
+    pub fn try_for_each(
+        &self,
+        action: impl Fn(Option<&K>, &V) -> Result<(), BoxError> + Send + Sync + 'static,
+    ) {
+        let action = Arc::new(action);
         let make: Make = Arc::new(move |_| {
-            let act = act.clone();
-            Ok(step(move |_, flow| flow.value::<V>().map_or(Ok(()), |value| act(flow.key(), value))))
+            let action = action.clone();
+            Ok(step(move |_, flow| flow.value::<V>().map_or(Ok(()), |value| action(flow.key(), value))))
         });
         self.place.step("KSTREAM-FOREACH-", make);
     }
@@ -259,6 +263,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let node = GraphNode::processor(&name, pass_through(), no_stores(), Vec::new());
         let node = graph.add_below(&[self.place.node, other.place.node], node);
         drop(graph);
+
         let mut place = self.place.at(node, name);
         place.sources.extend(other.place.sources.iter().cloned());
         let repartition = self.repartition_required || other.repartition_required;
@@ -283,6 +288,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 }
             }))
         });
+
         let place = self.place.step("KSTREAM-BRANCH-", make);
         let stream = Self::new(place, self.repartition_required, self.keys.clone(), self.values.clone());
         Split { stream, branches }
@@ -313,10 +319,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.sink(None, topic, Produced::with(self.key_serde(), self.value_serde()));
     }
 
+    /// Adds a sink node. `topic` is the fixed topic, or `None` if `choose` picks a topic per record.
     fn sink(&self, topic: Option<String>, choose: TopicName<K, V>, produced: Produced<K, V>) {
         let mut graph = self.place.graph.lock();
         let given = produced.name.as_deref().or(self.place.next.name.as_deref());
         let name = graph.name(given, "KSTREAM-SINK-");
+
         let make: Make = Arc::new(move |_| Ok(Box::new(TopicSink::new(choose.clone(), &produced))));
         let node = name.clone();
         let write =
@@ -382,7 +390,7 @@ impl<K: 'static, V: 'static> Split<K, V> {
         takes: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static,
     ) -> KStream<K, V> {
         let number = self.add(Some(Arc::new(takes)));
-        self.stream_of(&number.to_string())
+        self.branch_stream(&number.to_string())
     }
 
     /// Like [`branch`](Self::branch), with a name that is appended to the split node's name.
@@ -392,25 +400,29 @@ impl<K: 'static, V: 'static> Split<K, V> {
         takes: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static,
     ) -> KStream<K, V> {
         self.add(Some(Arc::new(takes)));
-        self.stream_of(name)
+        self.branch_stream(name)
     }
 
     /// Returns the records that match no branch.
     pub fn default_branch(mut self) -> KStream<K, V> {
         self.add(None);
-        self.stream_of("0")
+        self.branch_stream("0")
     }
 
+    /// Adds a branch's predicate, and returns the branch's number, counted from 1.
     fn add(&mut self, takes: Predicate<K, V>) -> usize {
         let mut branches = self.branches.lock();
         branches.push(takes);
         branches.len()
     }
 
-    fn stream_of(&self, suffix: &str) -> KStream<K, V> {
+    /// Adds the node that receives a branch's records. The node's name is that of the split, followed by `suffix`.
+    fn branch_stream(&self, suffix: &str) -> KStream<K, V> {
         let KStream { place, repartition_required, keys, values, .. } = &self.stream;
         let name = format!("{}{suffix}", place.name);
         let mut graph = place.graph.lock();
+
+        // The branch consumes a name index although its name is not generated, as in Kafka Streams.
         graph.generate("");
         let node = GraphNode::processor(&name, pass_through(), no_stores(), Vec::new());
         let node = graph.add_below(&[place.node], node);

@@ -82,10 +82,11 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         self.join_as((true, is_outer), other, windows, Some(Arc::new(matches)), Arc::new(join))
     }
 
-    /// `keeps` selects the sides (left, right) whose unmatched records are emitted.
+    /// Adds the nodes and stores of a join. `emits_unmatched` selects the sides (left, right) whose unmatched records are
+    /// emitted.
     fn join_as<R: DefaultSerde, J: 'static>(
         &self,
-        keeps: (bool, bool),
+        emits_unmatched: (bool, bool),
         other: &KStream<K, R>,
         windows: JoinWindows,
         matches: Matches<V, R>,
@@ -97,22 +98,18 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let left = self.repartitioned_for_join(part("-left"));
         let right = other.repartitioned_for_join(part("-right"));
         let sources = left.place.copartition(&right.place);
+
+        // Each name consumes an index, so the names are generated in the order of Kafka Streams.
         let mut graph = self.place.graph.lock();
         let left_window = graph.name_part(given, "-this-windowed", "KSTREAM-WINDOWED-");
         let right_window = graph.name_part(given, "-other-windowed", "KSTREAM-WINDOWED-");
-        let prefixes = [
-            if keeps.1 { "KSTREAM-OUTERTHIS-" } else { "KSTREAM-JOINTHIS-" },
-            if keeps.0 { "KSTREAM-OUTEROTHER-" } else { "KSTREAM-JOINOTHER-" },
-        ];
+        let JoinSideNames { prefixes, suffixes } = JoinSideNames::new(emits_unmatched);
         let generated = prefixes.map(|prefix| graph.generate(prefix));
-        let suffixes = [
-            if keeps.1 { "-outer-this-join" } else { "-this-join" },
-            if keeps.0 { "-outer-other-join" } else { "-other-join" },
-        ];
         let side_name = |side: usize| part(suffixes[side]).unwrap_or_else(|| generated[side].clone());
         let (this_name, other_name) = (side_name(0), side_name(1));
         let name = graph.name_part(given, "-merge", "KSTREAM-MERGE-");
 
+        // Define a window store per side, and for left and outer joins the store of unmatched records.
         let materialized = next.store(StoreUse::Join).unwrap_or_default();
         let base = materialized.name.as_deref();
         let store = |side: usize| {
@@ -122,8 +119,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let (keys, left_values, right_values) = (left.key_serde(), left.value_serde(), right.value_serde());
         let left_spec = WindowSpec { store: store(0), keys: keys.clone(), values: left_values.clone() };
         let right_spec = WindowSpec { store: store(1), keys: keys.clone(), values: right_values.clone() };
-        let alone = (keeps.0 && !windows.eager).then(|| {
-            let suffix = if keeps.1 { "-outer-shared-join" } else { "-left-shared-join" };
+        let outer_store_spec = (emits_unmatched.0 && !windows.eager).then(|| {
+            let suffix = if emits_unmatched.1 { "-outer-shared-join" } else { "-left-shared-join" };
             let generated = || format!("KSTREAM-OUTERSHARED-{}", &generated[0][prefixes[0].len()..]);
             let name = base.map_or_else(generated, |base| format!("{base}{suffix}"));
             let Materialized { kind, logged, .. } = materialized;
@@ -134,10 +131,16 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
             let node = GraphNode::processor(name, make, stores(vec![store.clone()]), Vec::new());
             graph.add_below(&[parent], node.with_role(Role::Window))
         };
-        window(&mut graph, left.place.node, &left_window, remember(&left_spec), &left_spec.store);
-        window(&mut graph, right.place.node, &right_window, remember(&right_spec), &right_spec.store);
+        window(&mut graph, left.place.node, &left_window, store_records(&left_spec), &left_spec.store);
+        window(&mut graph, right.place.node, &right_window, store_records(&right_spec), &right_spec.store);
 
-        let waiting = alone.map(|store| Waiting { store, keys: keys.clone(), left_values, right_values });
+        // Both sides run the same code, so the right side gets the user's functions with their arguments swapped.
+        let outer_store = outer_store_spec.map(|store| OuterJoinStore {
+            store,
+            keys: keys.clone(),
+            left_values,
+            right_values,
+        });
         let id: Arc<str> = name.as_str().into();
         let reversed: Join<R, V, J> = {
             let join = join.clone();
@@ -148,49 +151,76 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let this = Side {
             windows,
             is_left: true,
-            keeps: keeps.0,
+            emits_unmatched: emits_unmatched.0,
             matches,
             join: join.clone(),
             own: left_spec.store.name.clone(),
             other: right_spec.clone(),
-            waiting: waiting.clone(),
+            outer_store: outer_store.clone(),
             id: id.clone(),
         };
-        let that = Side {
+        let other_side = Side {
             windows,
             is_left: false,
-            keeps: keeps.1,
+            emits_unmatched: emits_unmatched.1,
             matches: matches_reversed,
             join: reversed,
             own: right_spec.store.name.clone(),
             other: left_spec.clone(),
-            waiting: waiting.clone(),
+            outer_store: outer_store.clone(),
             id,
         };
-        let (this, that) = (this.make(), that.make());
-        let itself = self_join(&left_spec, windows, join);
-        let written = Written {
+        let (this, other_side) = (this.make(), other_side.make());
+
+        // Whether this is a self-join is known only at build time, so both forms are prepared.
+        let self_join_node = self_join(&left_spec, windows, join);
+        let nodes = JoinNodes {
             name: name.clone(),
             windows: [left_window.clone(), right_window.clone()],
             sides: [this_name, other_name],
             stores: [right_spec.store, left_spec.store],
-            waiting: waiting.map(|waiting| waiting.store),
-            make: [this, that, itself],
+            outer_store: outer_store.map(|outer_store| outer_store.store),
+            make: [this, other_side, self_join_node],
         };
         let write = Arc::new(move |topology: &mut Topology, placement: &super::graph::Placement| {
-            written.write(topology, placement.is_self_join)
+            nodes.write(topology, placement.is_self_join)
         });
         let mut node = GraphNode::new(&name, write);
         node.role = Role::StreamJoin { other: right_window };
-        node.takes_null_keys = keeps.0 || keeps.1;
+        node.takes_null_keys = emits_unmatched.0 || emits_unmatched.1;
         let node = graph.add_below(&[left.place.node, right.place.node], node);
         drop(graph);
+
         let mut place = left.place.at(node, name);
         place.sources = sources;
         KStream::new(place, false, Some(keys), None)
     }
 }
 
+/// The parts of the names that Kafka Streams gives to the nodes and stores of a join's two sides (left, right).
+struct JoinSideNames {
+    /// The beginnings of generated names.
+    prefixes: [&'static str; 2],
+    /// The endings that follow an explicit name.
+    suffixes: [&'static str; 2],
+}
+
+impl JoinSideNames {
+    fn new((emits_unmatched_left, emits_unmatched_right): (bool, bool)) -> Self {
+        Self {
+            prefixes: [
+                if emits_unmatched_right { "KSTREAM-OUTERTHIS-" } else { "KSTREAM-JOINTHIS-" },
+                if emits_unmatched_left { "KSTREAM-OUTEROTHER-" } else { "KSTREAM-JOINOTHER-" },
+            ],
+            suffixes: [
+                if emits_unmatched_right { "-outer-this-join" } else { "-this-join" },
+                if emits_unmatched_left { "-outer-other-join" } else { "-other-join" },
+            ],
+        }
+    }
+}
+
+/// Defines the window store of one side. The store keeps duplicates, because records may share a key and a timestamp.
 fn window_store(name: &str, materialized: &Materialized, windows: JoinWindows) -> StoreSpec {
     let retention = windows.size().saturating_add(windows.grace);
     StoreSpec {
@@ -202,35 +232,38 @@ fn window_store(name: &str, materialized: &Materialized, windows: JoinWindows) -
 }
 
 /// The nodes of a join downstream of its two window nodes.
-struct Written {
+struct JoinNodes {
     name: String,
     windows: [String; 2],
     sides: [String; 2],
     /// The window stores that the two sides probe.
     stores: [StoreSpec; 2],
-    waiting: Option<StoreSpec>,
+    outer_store: Option<StoreSpec>,
+    /// The factories of the left side's node, of the right side's node, and of the single node of a self-join.
     make: [Make; 3],
 }
 
-impl Written {
+impl JoinNodes {
     fn write(&self, topology: &mut Topology, is_self_join: bool) -> crate::Result<()> {
-        let [this, that, itself] = &self.make;
+        let [this, other_side, self_join_node] = &self.make;
         if is_self_join {
-            topology.add_processor(&self.name, &self.windows[..1], itself.clone())?;
+            topology.add_processor(&self.name, &self.windows[..1], self_join_node.clone())?;
             return topology.add_store(&self.stores[1], &[&self.name]);
         }
-        for (side, make) in [this, that].into_iter().enumerate() {
+
+        for (side, make) in [this, other_side].into_iter().enumerate() {
             let name = &self.sides[side];
             topology.add_processor(name, &self.windows[side..=side], make.clone())?;
             topology.add_store(&self.stores[side], &[name])?;
-            self.waiting.as_ref().map_or(Ok(()), |store| topology.add_store(store, &[name]))?;
+            self.outer_store.as_ref().map_or(Ok(()), |store| topology.add_store(store, &[name]))?;
         }
+
         topology.add_processor(&self.name, &self.sides, pass_through())
     }
 }
 
 /// Builds the node that stores one side's records. A record is joined before it is stored.
-fn remember<K: 'static, V: 'static>(spec: &WindowSpec<K, V>) -> Make {
+fn store_records<K: 'static, V: 'static>(spec: &WindowSpec<K, V>) -> Make {
     let spec = spec.clone();
     Arc::new(move |setup| {
         let store = spec.open(setup)?;
@@ -243,20 +276,20 @@ fn remember<K: 'static, V: 'static>(spec: &WindowSpec<K, V>) -> Make {
     })
 }
 
-/// A lower bound on the timestamps of a join's unmatched records, for the right and the left side. It starts at 0, so
-/// the first scan finds the restored records.
+/// A lower bound on the timestamps of a join's unmatched records, for the right and the left side. Each bound starts
+/// at 0, so that the first scan finds the restored records.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OldestUnmatched([i64; 2]);
 
 /// The outer-join store, which holds records that are still unmatched.
-struct Waiting<K, L, R> {
+struct OuterJoinStore<K, L, R> {
     store: StoreSpec,
     keys: SerdeRef<K>,
     left_values: SerdeRef<L>,
     right_values: SerdeRef<R>,
 }
 
-impl<K, L, R> Clone for Waiting<K, L, R> {
+impl<K, L, R> Clone for OuterJoinStore<K, L, R> {
     fn clone(&self) -> Self {
         Self {
             store: self.store.clone(),
@@ -271,13 +304,15 @@ impl<K, L, R> Clone for Waiting<K, L, R> {
 struct Side<K, T, O, J, L, R> {
     windows: JoinWindows,
     is_left: bool,
-    keeps: bool,
+    /// Whether this side's unmatched records are emitted.
+    emits_unmatched: bool,
     matches: Matches<T, O>,
     join: Join<T, O, J>,
     /// The name of the store with this side's records.
     own: String,
     other: WindowSpec<K, O>,
-    waiting: Option<Waiting<K, L, R>>,
+    outer_store: Option<OuterJoinStore<K, L, R>>,
+    /// The name of the join, under which the task keeps the join's [`OldestUnmatched`].
     id: Arc<str>,
 }
 
@@ -291,12 +326,14 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Sid
     }
 }
 
+/// The node of one side of a join, in one task.
 struct Joiner<K, T, O, J, L, R> {
     side: Arc<Side<K, T, O, J, L, R>>,
+    /// The index of the store with this side's records.
     own: usize,
     other: TypedWindows<K, O>,
     /// The index of the outer-join store, and the topic name passed to serdes.
-    waiting: Option<(usize, Arc<str>)>,
+    outer_store: Option<(usize, Arc<str>)>,
     /// How much older (`before`) and newer (`after`) a matching record may be.
     before: i64,
     after: i64,
@@ -305,13 +342,20 @@ struct Joiner<K, T, O, J, L, R> {
 impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joiner<K, T, O, J, L, R> {
     fn new(side: Arc<Side<K, T, O, J, L, R>>, setup: &Setup<'_>) -> crate::Result<Self> {
         let other = side.other.open(setup)?;
-        let waiting = side.waiting.as_ref().map(|waiting| {
-            let name = &waiting.store.name;
+        let outer_store = side.outer_store.as_ref().map(|outer_store| {
+            let name = &outer_store.store.name;
             setup.store(name).map(|store| (store, setup.changelog(name)))
         });
         let JoinWindows { before, after, .. } = side.windows;
         let (before, after) = if side.is_left { (before, after) } else { (after, before) };
-        Ok(Self { own: setup.store(&side.own)?, other, waiting: waiting.transpose()?, before, after, side })
+        Ok(Self {
+            own: setup.store(&side.own)?,
+            other,
+            outer_store: outer_store.transpose()?,
+            before,
+            after,
+            side,
+        })
     }
 
     fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
@@ -319,20 +363,24 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         // Both sides advance both stores, so the join has one stream time.
         let stream_time = context.advance_time(self.own, time);
         let stream_time = self.other.advance_time(context, stream_time);
+
         let (key, value) = match (flow.key::<K>(), flow.value::<T>()) {
             (Some(key), Some(value)) => (key, value),
-            (None, Some(value)) if self.side.keeps => {
-                let alone = (self.side.join)(Some(value), None);
-                return context.forward(&flow.with_value(Some(&alone)));
+            (None, Some(value)) if self.side.emits_unmatched => {
+                let unmatched_result = (self.side.join)(Some(value), None);
+                return context.forward(&flow.with_value(Some(&unmatched_result)));
             }
             _ => {
                 context.drop_record("it has no key or no value");
                 return Ok(());
             }
         };
+
         if time == stream_time {
             self.emit_unmatched(context, flow, stream_time)?;
         }
+
+        // Find the other side's records within the join window, and emit a result for each.
         let bytes = self.other.key(key)?;
         let (from, to) = (time.saturating_sub(self.before).max(0), time.saturating_add(self.after).max(0));
         let mut partners = self.other.fetch(context, &bytes, from..=to, Order::Ascending)?;
@@ -341,62 +389,72 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         }
         let found = !partners.is_empty();
         let is_closed = to.saturating_add(self.side.windows.grace) < stream_time;
-        // Count it as late: some or all of its matches may have expired.
+        // The record counts as late if some or all of its matches may have expired.
         let is_late = is_closed && (!found || from < self.other.oldest(context));
         context.state.late += u64::from(is_late);
         for (start, other, _) in partners {
-            self.no_longer_waits(context, &bytes, (&other, start), time)?;
+            self.remove_unmatched(context, &bytes, (&other, start), time)?;
             let joined = (self.side.join)(Some(value), Some(&other));
             context.forward(&flow.with_value(Some(&joined)).at(time.max(start)))?;
         }
-        if found || !self.side.keeps {
+
+        if found || !self.side.emits_unmatched {
             return Ok(());
         }
-        if is_closed || self.waiting.is_none() {
-            let alone = (self.side.join)(Some(value), None);
-            return context.forward(&flow.with_value(Some(&alone)));
+
+        // The record has no match. Emit that result now, unless a match can still arrive and there is a store to wait
+        // in.
+        if is_closed || self.outer_store.is_none() {
+            let unmatched_result = (self.side.join)(Some(value), None);
+            return context.forward(&flow.with_value(Some(&unmatched_result)));
         }
+
         let oldest = &mut context.state.joins.entry(self.side.id.clone()).or_default().0;
         let oldest = &mut oldest[usize::from(self.side.is_left)];
         *oldest = time.min(*oldest);
         self.wait(context, &bytes, value, time)
     }
 
-    fn no_longer_waits(
+    /// Removes a record of the other side from the outer-join store, because the record now has a match.
+    fn remove_unmatched(
         &self,
         context: &mut Context<'_>,
         key: &[u8],
         (other, start): (&O, i64),
         now: i64,
     ) -> Result<(), BoxError> {
-        let Some((store, topic)) = &self.waiting else { return Ok(()) };
-        let place = place(start, !self.side.is_left, key);
+        let Some((store, topic)) = &self.outer_store else { return Ok(()) };
+        let store_key = outer_store_key(start, !self.side.is_left, key);
         let store = context.state.stores[*store].key_value();
-        let Some((values, _)) = store.get(&place)? else { return Ok(()) };
-        store.put(&mut context.state.outbox, &place, None, now)?;
+        let Some((values, _)) = store.get(&store_key)? else { return Ok(()) };
+        store.put(&mut context.state.outbox, &store_key, None, now)?;
+
         if self.side.matches.is_none() {
             return Ok(());
         }
         // Other records with this key and timestamp may not have matched.
         let matched = self.serialize(topic, !self.side.is_left, other)?;
         let mut unmatched = list(&values)?.into_iter().filter(|value| *value != matched);
-        unmatched.try_for_each(|value| push(store, &mut context.state.outbox, &place, &value, start))
+        unmatched.try_for_each(|value| push(store, &mut context.state.outbox, &store_key, &value, start))
     }
 
+    /// Serializes a value of the left or the right side for the outer-join store.
     fn serialize(&self, topic: &str, is_left: bool, value: &dyn std::any::Any) -> Result<Bytes, BoxError> {
-        let waiting = self.side.waiting.as_ref().expect("a left or outer join has an outer-join store");
+        let outer_store =
+            self.side.outer_store.as_ref().expect("a left or outer join has an outer-join store");
         if is_left {
-            waiting.left_values.serialize(topic, value.downcast_ref().expect("it is the left value"))
+            outer_store.left_values.serialize(topic, value.downcast_ref().expect("it is the left value"))
         } else {
-            waiting.right_values.serialize(topic, value.downcast_ref().expect("it is the right value"))
+            outer_store.right_values.serialize(topic, value.downcast_ref().expect("it is the right value"))
         }
     }
 
+    /// Puts a record without a match into the outer-join store, where it waits for its window to close.
     fn wait(&self, context: &mut Context<'_>, key: &[u8], value: &T, time: i64) -> Result<(), BoxError> {
-        let Some((store, topic)) = &self.waiting else { return Ok(()) };
+        let Some((store, topic)) = &self.outer_store else { return Ok(()) };
         let bytes = self.serialize(topic, self.side.is_left, value)?;
         let store = context.state.stores[*store].key_value();
-        push(store, &mut context.state.outbox, &place(time, self.side.is_left, key), &bytes, time)
+        push(store, &mut context.state.outbox, &outer_store_key(time, self.side.is_left, key), &bytes, time)
     }
 
     /// Emits the unmatched records whose join window has closed.
@@ -406,68 +464,78 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         flow: &Flow<'_>,
         stream_time: i64,
     ) -> Result<(), BoxError> {
-        let Some((index, topic)) = &self.waiting else { return Ok(()) };
+        let Some((index, topic)) = &self.outer_store else { return Ok(()) };
         let JoinWindows { before, after, grace, .. } = self.side.windows;
         let oldest = &mut context.state.joins.entry(self.side.id.clone()).or_default().0;
         let store = context.state.stores[*index].key_value();
         let open_from = |wait: i64| stream_time.saturating_sub(wait).saturating_sub(grace);
-        // As in Kafka Streams, a side looks for closed windows once one of its own length has closed.
+
+        // As in Kafka Streams, a side looks for closed windows only once a window of its own length can have closed.
         let (from, to) = (oldest[0].min(oldest[1]), open_from(self.after));
         if from >= to {
             return Ok(());
         }
+
+        // Raise the bounds to the timestamp of the oldest stored record, whose window may still be open.
         let mut first = i64::MAX;
-        store.scan(&from.to_be_bytes(), None, Order::Ascending, &mut |place, _| {
-            first = parts(place).0;
+        store.scan(&from.to_be_bytes(), None, Order::Ascending, &mut |store_key, _| {
+            first = split_store_key(store_key).0;
             false
         })?;
         *oldest = oldest.map(|bound| bound.max(first));
         if first >= to {
             return Ok(());
         }
-        let mut alone = Vec::new();
+
+        // Collect the records of closed windows for each side, and note where the side's next scan begins.
+        let mut unmatched = Vec::new();
         for ((is_left, wait), oldest) in [(false, before), (true, after)].into_iter().zip(oldest) {
             let open_from = open_from(wait);
             if *oldest >= open_from {
                 continue;
             }
             let from = std::mem::replace(oldest, i64::MAX).to_be_bytes();
-            store.scan(&from, None, Order::Ascending, &mut |place, values| {
-                let (time, side, _) = parts(place);
+            store.scan(&from, None, Order::Ascending, &mut |store_key, values| {
+                let (time, side, _) = split_store_key(store_key);
                 if time >= open_from {
                     *oldest = time;
                 } else if side == is_left {
-                    alone.push((place.clone(), values.clone()));
+                    unmatched.push((store_key.clone(), values.clone()));
                 }
                 time < open_from
             })?;
         }
-        alone.sort_unstable();
-        for (place, values) in alone {
-            let (time, is_left, key) = parts(&place);
-            let waiting = self.side.waiting.as_ref().expect("a left or outer join has an outer-join store");
-            let key = waiting.keys.deserialize(topic, &key)?;
+
+        // Store keys begin with the timestamp, so sorting them emits the records of both sides in time order.
+        unmatched.sort_unstable();
+
+        for (store_key, values) in unmatched {
+            let (time, is_left, key) = split_store_key(&store_key);
+            let outer_store =
+                self.side.outer_store.as_ref().expect("a left or outer join has an outer-join store");
+            let key = outer_store.keys.deserialize(topic, &key)?;
             for value in list(&values)? {
-                let joined = self.join_alone(waiting, topic, is_left, &value)?;
+                let joined = self.join_unmatched(outer_store, topic, is_left, &value)?;
                 context.forward(&flow.with_key(Some(&key)).with_value(Some(&joined)).at(time))?;
             }
             let store = context.state.stores[*index].key_value();
-            store.put(&mut context.state.outbox, &place, None, flow.timestamp)?;
+            store.put(&mut context.state.outbox, &store_key, None, flow.timestamp)?;
         }
         Ok(())
     }
 
-    fn join_alone(
+    /// Returns the join result of an unmatched record from the outer-join store.
+    fn join_unmatched(
         &self,
-        waiting: &Waiting<K, L, R>,
+        outer_store: &OuterJoinStore<K, L, R>,
         topic: &str,
         is_left: bool,
         value: &Bytes,
     ) -> Result<J, BoxError> {
         let value: Box<dyn std::any::Any> = if is_left {
-            Box::new(waiting.left_values.deserialize(topic, value)?)
+            Box::new(outer_store.left_values.deserialize(topic, value)?)
         } else {
-            Box::new(waiting.right_values.deserialize(topic, value)?)
+            Box::new(outer_store.right_values.deserialize(topic, value)?)
         };
         Ok(if is_left == self.side.is_left {
             (self.side.join)(Some(value.downcast_ref().expect("it is this side's value")), None)
@@ -477,14 +545,15 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
     }
 }
 
-/// `time i64 | 1 left, 0 right | key`
-fn place(time: i64, is_left: bool, key: &[u8]) -> Bytes {
+/// Returns the key of a record in the outer-join store: `time i64 | 1 left, 0 right | key`.
+fn outer_store_key(time: i64, is_left: bool, key: &[u8]) -> Bytes {
     [&time.to_be_bytes()[..], &[u8::from(is_left)], key].concat().into()
 }
 
-fn parts(place: &Bytes) -> (i64, bool, Bytes) {
-    let time = place.first_chunk().map_or(0, |bytes| i64::from_be_bytes(*bytes));
-    (time, place.get(8) == Some(&1), place.slice(9.min(place.len())..))
+/// Splits a key of the outer-join store into the timestamp, whether the record is a left one, and the record key.
+fn split_store_key(store_key: &Bytes) -> (i64, bool, Bytes) {
+    let time = store_key.first_chunk().map_or(0, |bytes| i64::from_be_bytes(*bytes));
+    (time, store_key.get(8) == Some(&1), store_key.slice(9.min(store_key.len())..))
 }
 
 /// Appends to the list of records with the same key and timestamp, in the format of Kafka's `ListSerde`.
@@ -495,27 +564,29 @@ fn parts(place: &Bytes) -> (i64, bool, Bytes) {
 fn push(
     store: &mut KeyValueStore,
     outbox: &mut Vec<Record>,
-    place: &Bytes,
+    store_key: &Bytes,
     value: &[u8],
     time: i64,
 ) -> Result<(), BoxError> {
-    let (count, before) = match store.get(place)? {
+    let (count, before) = match store.get(store_key)? {
         Some((mut list, _)) => {
             list.try_get_u8()?;
             (list.try_get_i32()?, list)
         }
         None => (0, Bytes::new()),
     };
+
     let mut list = Vec::with_capacity(before.len() + value.len() + 13);
     list.put_u8(1);
     list.put_i32(count + 1);
     list.put_slice(&before);
     list.put_i32(value.len() as i32 + 1);
-    list.put_u8(place[8]);
+    list.put_u8(store_key[8]);
     list.put_slice(value);
-    store.put(outbox, place, Some(list.into()), time)
+    store.put(outbox, store_key, Some(list.into()), time)
 }
 
+/// Decodes the values of a list that [`push`] wrote.
 fn list(bytes: &Bytes) -> Result<Vec<Bytes>, BoxError> {
     let mut rest = bytes.clone();
     rest.try_get_u8()?;
@@ -545,31 +616,36 @@ fn self_join<K: 'static, V: 'static, R: 'static, J: 'static>(
                 context.drop_record("it has no key or no value");
                 return Ok(());
             };
+
             let time = flow.timestamp;
             let stream_time = store.advance_time(context, time);
             // Both sides are one stream, so their types are the same.
             fn as_right<V: 'static, R: 'static>(value: &V) -> Option<&R> {
                 (value as &dyn std::any::Any).downcast_ref()
             }
-            let itself = join(Some(value), as_right(value));
-            let mut gave_itself = time <= stream_time - retention + 1;
+            let self_match = join(Some(value), as_right(value));
+            let mut emitted_self_match = time <= stream_time - retention + 1;
             let key = store.key(key)?;
             let near = |before: i64, after: i64| (time - before).max(0)..=(time + after).max(0);
+
+            // Join the record as the left side.
             let older = store.fetch(context, &key, near(windows.before, windows.after), Order::Ascending)?;
             for (start, other, _) in older {
                 let joined = join(Some(value), as_right(&other));
                 context.forward(&flow.with_value(Some(&joined)).at(time.max(start)))?;
             }
+
+            // Join the record as the right side. The record's match with itself goes before those with later records.
             let newer = store.fetch(context, &key, near(windows.after, windows.before), Order::Ascending)?;
             for (start, other, _) in newer {
-                if start > time && !gave_itself {
-                    gave_itself = true;
-                    context.forward(&flow.with_value(Some(&itself)))?;
+                if start > time && !emitted_self_match {
+                    emitted_self_match = true;
+                    context.forward(&flow.with_value(Some(&self_match)))?;
                 }
                 let joined = join(Some(&other), as_right(value));
                 context.forward(&flow.with_value(Some(&joined)).at(time.max(start)))?;
             }
-            if gave_itself { Ok(()) } else { context.forward(&flow.with_value(Some(&itself))) }
+            if emitted_self_match { Ok(()) } else { context.forward(&flow.with_value(Some(&self_match))) }
         }))
     })
 }

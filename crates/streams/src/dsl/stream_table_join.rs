@@ -75,6 +75,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         self.join_rows(table, Some(grace), true, Arc::new(move |value, row| Some(join(value, row))))
     }
 
+    /// Adds the node of a stream-table join. With a grace period, the node buffers the stream's records.
     fn join_rows<R: DefaultSerde, J: 'static>(
         &self,
         table: &KTable<K, R>,
@@ -85,6 +86,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let given = self.place.next.name.clone();
         let stream = self.repartitioned_for_join(given.clone());
         let sources = stream.place.copartition(&table.place);
+
         let prefix = if is_left { "KSTREAM-LEFTJOIN-" } else { "KSTREAM-JOIN-" };
         let mut graph = self.place.graph.lock();
         let name = graph.name(given.as_deref(), prefix);
@@ -95,26 +97,30 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
             kind: Kind::Memory,
             logged: true,
         });
+
         let view = table.table.view();
-        let waiting = buffer.clone().map(|store| (store.name, keys.clone(), values));
+        let buffer_parts = buffer.clone().map(|store| (store.name, keys.clone(), values));
         let open = view.open;
         let make: Make = Arc::new(move |setup| {
             let joiner = RowJoiner { table: open(setup)?, is_left, join: join.clone() };
-            match &waiting {
-                None => Ok(direct(joiner)),
+            match &buffer_parts {
+                None => Ok(unbuffered_join(joiner)),
                 Some((name, keys, values)) => {
                     let store = (setup.store(name)?, setup.changelog(name));
-                    Ok(delayed(joiner, store, keys.clone(), values.clone()))
+                    Ok(buffered_join(joiner, store, keys.clone(), values.clone()))
                 }
             }
         });
+
         let others = view.stores.clone();
-        let (node, rows, wait) = (name.clone(), view.stores, grace.map(ms));
+        let (node, table_stores, wait) = (name.clone(), view.stores, grace.map(ms));
         let own = stores(buffer.into_iter().collect());
-        let written = GraphNode::processor(&name, make, own, others);
+        let join_node = GraphNode::processor(&name, make, own, others);
+
+        // The table's stores are known only at build time, so the grace period is checked then.
         let check = move |topology: &crate::topology::Topology| {
             let Some(wait) = wait else { return Ok(()) };
-            for store in &rows {
+            for store in &table_stores {
                 match topology.store(store).map(|spec| &spec.layout) {
                     Some(Layout::Versioned { history }) if *history >= wait => {}
                     Some(Layout::Versioned { .. }) => {
@@ -129,10 +135,12 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
             }
             Ok(())
         };
-        let mut written = written.checked(Arc::new(check));
-        written.takes_null_keys = is_left;
-        let node = graph.add_below(&[stream.place.node], written);
+
+        let mut join_node = join_node.checked(Arc::new(check));
+        join_node.takes_null_keys = is_left;
+        let node = graph.add_below(&[stream.place.node], join_node);
         drop(graph);
+
         let mut place = stream.place.at(node, name);
         place.sources = sources;
         KStream::new(place, false, Some(keys), None)
@@ -167,13 +175,14 @@ impl<K: 'static, V: 'static, R: 'static, J: 'static> RowJoiner<K, V, R, J> {
     }
 }
 
-fn direct<K: 'static, V: 'static, R: 'static, J: 'static>(
+fn unbuffered_join<K: 'static, V: 'static, R: 'static, J: 'static>(
     mut joiner: RowJoiner<K, V, R, J>,
 ) -> Box<dyn crate::processor_node::Node> {
     step(move |context, flow| if joiner.takes(context, flow) { joiner.join(context, flow) } else { Ok(()) })
 }
 
-fn delayed<K: 'static, V: 'static, R: 'static, J: 'static>(
+/// Creates a node that buffers each record in a store, and joins it when its grace period has passed.
+fn buffered_join<K: 'static, V: 'static, R: 'static, J: 'static>(
     mut joiner: RowJoiner<K, V, R, J>,
     (store, topic): (usize, Arc<str>),
     keys: SerdeRef<K>,
@@ -187,6 +196,7 @@ fn delayed<K: 'static, V: 'static, R: 'static, J: 'static>(
         let (Some(key), Some(value)) = (flow.key::<K>(), flow.value::<V>()) else {
             return joiner.join(context, flow);
         };
+
         let record = &context.state.record;
         let cause = Cause {
             timestamp: flow.timestamp,
@@ -200,11 +210,14 @@ fn delayed<K: 'static, V: 'static, R: 'static, J: 'static>(
         if !context.state.stores[store].waiting().put(outbox, &key, value, cause) {
             return joiner.join(context, flow);
         }
-        while let Some((key, waited)) = context.state.stores[store].waiting().pop(&mut context.state.outbox) {
+
+        // Join the buffered records whose grace period has now passed.
+        while let Some((key, buffered)) = context.state.stores[store].waiting().pop(&mut context.state.outbox)
+        {
             let key = keys.deserialize(&topic, &key)?;
-            let value = waited.new.map(|value| values.deserialize(&topic, &value)).transpose()?;
-            let ready = flow.with_key(Some(&key)).with_value(value.as_ref()).at(waited.cause.timestamp);
-            joiner.join(context, &Flow { headers: &waited.cause.headers, ..ready })?;
+            let value = buffered.new.map(|value| values.deserialize(&topic, &value)).transpose()?;
+            let ready = flow.with_key(Some(&key)).with_value(value.as_ref()).at(buffered.cause.timestamp);
+            joiner.join(context, &Flow { headers: &buffered.cause.headers, ..ready })?;
         }
         Ok(())
     })

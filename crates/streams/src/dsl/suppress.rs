@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::graph::{GraphNode, Role, stores};
 use super::table::{Getter, KTable, TableNode, View};
-use crate::error_handler::because;
+use crate::error_handler::error_from_message;
 use crate::processor_node::{Flow, step};
 use crate::serdes::{DefaultSerde, SerdeRef, from_bytes, to_bytes};
 use crate::store::time_ordered_buffer::{Cause, Waiting};
@@ -109,6 +109,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             graph.problem(problem);
             0
         });
+
         let store = match given {
             Some(name) => format!("{name}-store"),
             None => graph.generate("KTABLE-SUPPRESS-STATE-STORE-"),
@@ -119,13 +120,15 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             kind: Kind::Memory,
             logged: suppressed.buffer.logged,
         };
+
         self.table.send_old_values(true);
         let make = make(&spec.name, &suppressed, wait, (self.keys.clone(), self.values.clone()));
         let mut node = GraphNode::processor(&name, make, stores(vec![spec.clone()]), Vec::new());
         (node.role, node.is_versioned) = (Role::Suppress, Some(false));
         let node = graph.add_below(&[self.place.node], node);
         drop(graph);
-        let table = Held {
+
+        let table = SuppressedTable {
             parent: self.table.clone(),
             store: spec.name,
             keys: self.keys.clone(),
@@ -135,6 +138,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
     }
 }
 
+/// Builds the node that buffers updates. An update is due `wait` milliseconds after its timestamp or its window's end.
 fn make<K: 'static, V: 'static>(
     store: &str,
     suppressed: &Suppressed<K>,
@@ -151,6 +155,7 @@ fn make<K: 'static, V: 'static>(
                 context.drop_record("it has no key");
                 return Ok(());
             };
+
             let stream_time = context.advance_time(store, flow.timestamp);
             let record = &context.state.record;
             let cause = Cause {
@@ -165,20 +170,24 @@ fn make<K: 'static, V: 'static>(
             let time = window_end.map_or(flow.timestamp, |end| end(key));
             let change = Waiting { cause, prior: old.clone(), old, new };
             context.state.stores[store].suppress().put(time, keys.serialize(&topic, key)?, change);
+
+            // Emit the oldest updates while they are due or the buffer is over its limits.
             loop {
                 let waiting = context.state.stores[store].suppress();
                 let is_due = waiting.oldest().is_some_and(|time| time <= stream_time - wait);
                 let is_full = waiting.len() > buffer.records_max || waiting.size() > buffer.bytes_max;
                 if !is_due && is_full && buffer.when_full == WhenFull::ShutDown {
-                    return Err(because(format!(
+                    return Err(error_from_message(format!(
                         "the buffer exceeded its max capacity, with {} records and {} bytes",
                         waiting.len(),
                         waiting.size()
                     )));
                 }
-                let Some((key, change)) = (is_due || is_full).then(|| waiting.pop()).flatten() else {
+                if !is_due && !is_full {
                     return Ok(());
-                };
+                }
+                let Some((key, change)) = waiting.pop() else { return Ok(()) };
+
                 let new = from_bytes(&*values, &topic, change.new.as_ref())?;
                 let old = from_bytes(&*values, &topic, change.old.as_ref())?;
                 // No result of this window was ever emitted, so no tombstone is needed.
@@ -195,14 +204,14 @@ fn make<K: 'static, V: 'static>(
 }
 
 /// A view of the table without the updates that are still buffered.
-struct Held<K, V> {
+struct SuppressedTable<K, V> {
     parent: Arc<dyn TableNode<K, V>>,
     store: String,
     keys: SerdeRef<K>,
     values: SerdeRef<V>,
 }
 
-impl<K: 'static, V: 'static> TableNode<K, V> for Held<K, V> {
+impl<K: 'static, V: 'static> TableNode<K, V> for SuppressedTable<K, V> {
     fn send_old_values(&self, force: bool) -> bool {
         self.parent.send_old_values(force)
     }

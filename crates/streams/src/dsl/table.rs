@@ -137,16 +137,19 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.transform("KTABLE-MAPVALUES-", R::default_serde(), false, map)
     }
 
+    /// Adds a filter or a value mapper. `map` returns `None` for a row that the result does not have.
     fn transform<R: DefaultSerde>(
         &self,
         prefix: &str,
         values: SerdeRef<R>,
-        filters: bool,
+        is_filter: bool,
         map: impl Fn(&K, &V) -> Result<Option<R>, BoxError> + Send + Sync + 'static,
     ) -> KTable<K, R> {
         let next = &self.place.next;
         let mut graph = self.place.graph.lock();
-        // Kafka Streams consumes a name index here for a store that it does not create.
+
+        // If `materialized` gives no name, Kafka Streams consumes a name index here for a store that it does not
+        // create.
         let materialized = next.store(StoreUse::Table);
         let named =
             materialized.as_ref().map(|materialized| (graph.store_name(materialized, prefix), materialized));
@@ -154,21 +157,23 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let spec = named.map(|(store, materialized)| {
             TableSpec::new(store, materialized, self.keys.clone(), values.clone())
         });
+
         let name = graph.name(next.name.as_deref(), prefix);
         let table = Arc::new(Transformed {
             parent: self.table.clone(),
             map: Arc::new(map),
             spec,
-            filters,
+            is_filter,
             sends_old_values: Arc::default(),
             knows_versions: Arc::default(),
         });
-        if filters && self.table.send_old_values(false) {
+        if is_filter && self.table.send_old_values(false) {
             table.sends_old_values.store(true, Ordering::Relaxed);
         }
+
         let own = stores(table.spec.iter().map(|spec| spec.store.clone()).collect());
         let mut node = GraphNode::processor(&name, table.make(), own, Vec::new());
-        if filters {
+        if is_filter {
             let knows_versions = table.knows_versions.clone();
             node.role = Role::Versioned(Arc::new(move |_| knows_versions.store(true, Ordering::Relaxed)));
         }
@@ -194,6 +199,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                 forward_time: None,
             }))
         });
+
         let node = GraphNode::processor(&name, make, no_stores(), Vec::new());
         let node = graph.add_below(&[self.place.node], node);
         drop(graph);
@@ -209,26 +215,27 @@ struct Transformed<K, V, R> {
     map: Map<K, V, R>,
     /// If not materialized, each lookup recomputes the value from the parent.
     spec: Option<TableSpec<K, R>>,
-    filters: bool,
+    is_filter: bool,
     sends_old_values: Arc<AtomicBool>,
     knows_versions: Arc<AtomicBool>,
 }
 
 impl<K: 'static, V: 'static, R: 'static> Transformed<K, V, R> {
     fn make(&self) -> Make {
-        let (map, spec, filters) = (self.map.clone(), self.spec.clone(), self.filters);
+        let (map, spec, is_filter) = (self.map.clone(), self.spec.clone(), self.is_filter);
         let (old, versions) = (self.sends_old_values.clone(), self.knows_versions.clone());
         Arc::new(move |setup| {
             let map = map.clone();
             let store = spec.as_ref().map(|spec| spec.open(setup)).transpose()?;
             let sends_old_values = old.load(Ordering::Relaxed);
-            // Skip an update from null to null, unless the table is versioned.
-            let skips_nothing = filters && sends_old_values && !versions.load(Ordering::Relaxed);
+            // A filter skips an update from null to null, unless its input table is versioned.
+            let skips_null_to_null = is_filter && sends_old_values && !versions.load(Ordering::Relaxed);
             Ok(step(move |context, flow| {
                 let Some(key) = flow.key::<K>() else {
                     context.drop_record("it has no key");
                     return Ok(());
                 };
+
                 let new = flow.value::<V>().map_or(Ok(None), |value| map(key, value))?;
                 let bytes = store.as_ref().map(|store| store.key(key)).transpose()?;
                 let old = match (&store, &bytes) {
@@ -236,9 +243,10 @@ impl<K: 'static, V: 'static, R: 'static> Transformed<K, V, R> {
                     (Some(store), Some(bytes)) => store.get(context, bytes, None)?.map(|(old, _)| old),
                     _ => flow.old::<V>().map_or(Ok(None), |value| map(key, value))?,
                 };
-                if skips_nothing && old.is_none() && new.is_none() {
+                if skips_null_to_null && old.is_none() && new.is_none() {
                     return Ok(());
                 }
+
                 let mut change = flow.with_change(new.as_ref(), old.as_ref());
                 if let (Some(store), Some(bytes)) = (&store, &bytes) {
                     match store.put(context, bytes, new.as_ref(), flow.timestamp)? {

@@ -1,8 +1,9 @@
 //! One side of a primary-key join of tables.
 //!
-//! If both tables derive from one store, a single update of it can change both. While that update is being forwarded, a lookup
-//! in the other table may already show a change that has yet to reach the join. So a change can wait: for that of the other side,
-//! or until the store's node has forwarded the update to all that can reach the join.
+//! If both tables derive from one store, a single update of that store can change both. While the update is being
+//! forwarded, a lookup in the other table may already show a change that has yet to reach the join. So a change can
+//! wait: either for the other side's change, or until the store's node has forwarded the update to all nodes that can
+//! reach the join.
 //!
 //! - If the join sends old values, every change waits, because a lookup cannot tell the other side's old row.
 //! - Otherwise both changes have a result at once, as in Kafka Streams. Only a deletion that finds no other row waits: if that row
@@ -30,6 +31,7 @@ pub(super) struct ValueCodec<V> {
 }
 
 impl<V> ValueCodec<V> {
+    /// Serializes a row. The outer `None` means no row, and the inner one a row that serializes to null.
     fn write(&self, value: Option<&V>) -> Result<Option<Option<Bytes>>, BoxError> {
         value.map(|value| to_bytes(&*self.serde, &self.topic, Some(value))).transpose()
     }
@@ -40,7 +42,7 @@ impl<V> ValueCodec<V> {
     }
 }
 
-/// `T` is this side's value, and `O` the other table's.
+/// The node that receives one table's changes. `T` is this side's value, and `O` the other table's.
 pub(super) struct Side<K, T, O, J> {
     pub(super) join: Join<T, O, J>,
     pub(super) other: Getter<K, O>,
@@ -49,7 +51,7 @@ pub(super) struct Side<K, T, O, J> {
     pub(super) sends_old_values: bool,
     pub(super) knows_versions: bool,
     pub(super) keys: SerdeRef<K>,
-    /// The same for both sides, so that equal keys have equal bytes.
+    /// The topic name passed to the key serde. Both sides use the same name, so that equal keys have equal bytes.
     pub(super) key_topic: Arc<str>,
     pub(super) values: ValueCodec<T>,
     pub(super) other_values: ValueCodec<O>,
@@ -58,6 +60,7 @@ pub(super) struct Side<K, T, O, J> {
 }
 
 impl<K: 'static, T: 'static, O: 'static, J: 'static> Side<K, T, O, J> {
+    /// Returns the topmost node with a store that feeds both sides and is forwarding an update right now.
     fn running_origin(&self, context: &Context<'_>) -> Option<usize> {
         self.origins.iter().copied().find(|origin| context.is_running(*origin))
     }
@@ -75,11 +78,13 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static> Side<K, T, O, J> {
             }
             return Ok(());
         }
+
         let timestamp = found.as_ref().map_or(flow.timestamp, |(_, time)| flow.timestamp.max(*time));
         let other = found.as_ref().map(|(value, _)| value);
         self.emit(context, &flow.at(timestamp), other, other)
     }
 
+    /// Forwards the join of a change with the other table's new row, and if needed the join of the old rows.
     fn emit(
         &self,
         context: &mut Context<'_>,
@@ -102,6 +107,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static> Side<K, T, O, J> {
     ) -> Result<(), BoxError> {
         let join = merge_node(context);
         let key = self.keys.serialize(&self.key_topic, key)?;
+
         let deferred = &mut context.state.deferred_changes;
         let waiting = deferred.iter().position(|change| change.join == join && change.key == key);
         let old = match waiting.map(|index| deferred.remove(index)) {
@@ -114,6 +120,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static> Side<K, T, O, J> {
             Some(earlier) => earlier.old,
             None => self.values.write(flow.old())?,
         };
+
         deferred.push(DeferredChange {
             origin,
             join,
@@ -144,6 +151,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static> Node for Side<K, T, O, J> {
             context.drop_record("it is out of order in a versioned table");
             return Ok(());
         }
+
         match self.running_origin(context) {
             Some(origin) if self.sends_old_values => self.pair(context, origin, key, flow),
             _ => self.look_up(context, key, flow),
@@ -162,7 +170,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static> Node for Side<K, T, O, J> {
     }
 }
 
-/// The only child of a side.
+/// Returns the node that merges both sides, which is the only child of a side.
 fn merge_node(context: &Context<'_>) -> usize {
     context.plan.children[context.node][0]
 }

@@ -43,6 +43,7 @@ impl<K: 'static, V: 'static> TableSource<K, V> {
         Arc::new(move || materialized.load(Ordering::Relaxed).then(|| store.clone()).into_iter().collect())
     }
 
+    /// Builds the node that writes each record to the table's store, if there is one, and forwards the change.
     pub(crate) fn make(&self) -> Make {
         let spec = self.spec.clone();
         let (materialized, old) = (self.materialized.clone(), self.sends_old_values.clone());
@@ -58,12 +59,14 @@ impl<K: 'static, V: 'static> TableSource<K, V> {
                 let Some(store) = &store else {
                     return context.forward(&flow.with_change(value, None));
                 };
+
                 let bytes = store.key(key)?;
                 let old = if sends_old_values { store.get(context, &bytes, None)? } else { None };
                 let put = store.put(context, &bytes, value, flow.timestamp)?;
                 if put == Put::Expired {
                     return Ok(());
                 }
+
                 let mut change = flow.with_change(value, old.as_ref().map(|(old, _)| old));
                 change.is_latest = put == Put::Latest;
                 context.forward(&change)

@@ -50,6 +50,7 @@ impl<K, V> TableSpec<K, V> {
     }
 }
 
+/// A table's store, opened for one task, with the table's serdes.
 pub(crate) struct TableStore<K, V> {
     store: StoreRef,
     is_versioned: bool,
@@ -102,6 +103,7 @@ impl<K, V> TableStore<K, V> {
             StoreRef::Global(store) => write(&mut store.write(), outbox),
         };
         let put = put.map_err(|source| Error::store(&self.topic, source))?;
+
         if put == Put::Expired {
             context.drop_record("it is older than the history of the versioned store");
         }

@@ -55,6 +55,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.join_as(Kind::Outer, other, Arc::new(join))
     }
 
+    /// Adds a node for each side of the join, and a node that merges their results.
     fn join_as<R: DefaultSerde, J: DefaultSerde>(
         &self,
         kind: Kind,
@@ -69,8 +70,11 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             let store = graph.store_name(materialized, "KTABLE-MERGE-");
             TableSpec::new(store, materialized, self.keys.clone(), J::default_serde())
         });
+
         let given = next.name.as_deref();
         let name = graph.name(given, "KTABLE-MERGE-");
+
+        // A side whose rows have a result without a match must send its old values.
         if kind != Kind::Inner {
             self.table.send_old_values(true);
         }
@@ -87,6 +91,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             spec,
             sends_old_values: Arc::default(),
         });
+
         let reversed: Join<R, V, J> = Arc::new(move |right, left| join(left, right));
         let versions = [Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false))];
         let (left, right) = (self.table.view(), other.table.view());
@@ -97,29 +102,31 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             knows_versions: versions[0].clone(),
             is_required: kind != Kind::Outer,
         };
-        let that = Input {
+        let other_side = Input {
             name: other_name.clone(),
             values: other.values.clone(),
             view: right.open,
             knows_versions: versions[1].clone(),
             is_required: kind == Kind::Inner,
         };
+
         let common = Sides {
             name: name.clone(),
             keys: self.keys.clone(),
             sends_old_values: table.sends_old_values.clone(),
         };
         let common = Arc::new(common);
-        let inputs = (Arc::new(this), Arc::new(that));
+        let inputs = (Arc::new(this), Arc::new(other_side));
         let this = side(common.clone(), inputs.0.clone(), inputs.1.clone(), table.join.clone());
-        let that = side(common, inputs.1, inputs.0, reversed);
+        let other_side = side(common, inputs.1, inputs.0, reversed);
+
         let merge = table.make();
         let (store, parents) = (table.spec.clone(), [self.place.name.clone(), other.place.name.clone()]);
         let (left_name, right_name) = (self.place.name.clone(), other.place.name.clone());
         let node = name.clone();
         let write = move |topology: &mut crate::topology::Topology, _: &super::graph::Placement| {
             topology.add_processor(&this_name, &parents[..1], this.clone())?;
-            topology.add_processor(&other_name, &parents[1..], that.clone())?;
+            topology.add_processor(&other_name, &parents[1..], other_side.clone())?;
             topology.add_processor(&node, &[this_name.clone(), other_name.clone()], merge.clone())?;
             if let Some(spec) = &store {
                 topology.add_store(&spec.store, &[&node])?;
@@ -127,8 +134,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             right.stores.iter().try_for_each(|store| topology.connect(&this_name, store))?;
             left.stores.iter().try_for_each(|store| topology.connect(&other_name, store))
         };
+
         let mut node = GraphNode::new(&name, Arc::new(write));
-        node.is_versioned = Some(materialized.as_ref().is_some_and(|one| one.history.is_some()));
+        node.is_versioned = Some(materialized.as_ref().is_some_and(|options| options.history.is_some()));
         node.role = Role::Versioned(Arc::new(move |parent| {
             for (name, knows) in [&left_name, &right_name].into_iter().zip(&versions) {
                 if name == parent {
@@ -136,6 +144,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                 }
             }
         }));
+
         let node = graph.add_below(&[self.place.node, other.place.node], node);
         drop(graph);
         let mut place = self.place.at(node, name);
@@ -146,18 +155,18 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
 
 /// One of the joined tables.
 struct Input<K, V> {
-    /// Of the node that receives its changes.
+    /// The name of the node that receives this table's changes.
     name: String,
     values: SerdeRef<V>,
     view: OpenView<K, V>,
     knows_versions: Arc<AtomicBool>,
-    /// Whether a key has no result without a row in it.
+    /// Whether a key has no result unless this table has a row for the key.
     is_required: bool,
 }
 
 /// What the nodes of both sides have in common.
 struct Sides<K> {
-    /// Of the node that merges them.
+    /// The name of the node that merges both sides.
     name: String,
     keys: SerdeRef<K>,
     sends_old_values: Arc<AtomicBool>,
@@ -186,6 +195,7 @@ fn side<K: 'static, T: 'static, O: 'static, J: 'static>(
     })
 }
 
+/// The result table of a join.
 struct Joined<K, L, R, J> {
     kind: Kind,
     left: Arc<dyn TableNode<K, L>>,
@@ -235,6 +245,7 @@ impl<K: 'static, L: 'static, R: 'static, J: 'static> TableNode<K, J> for Joined<
         let (left, right) = (self.left.view(), self.right.view());
         let mut stores = left.stores;
         stores.extend(right.stores.into_iter().filter(|store| !stores.contains(store)).collect::<Vec<_>>());
+
         let (kind, join) = (self.kind, self.join.clone());
         let open: OpenView<K, J> = Arc::new(move |setup| {
             let (mut left, mut right, join) = ((left.open)(setup)?, (right.open)(setup)?, join.clone());
@@ -243,6 +254,7 @@ impl<K: 'static, L: 'static, R: 'static, J: 'static> TableNode<K, J> for Joined<
                 if left.is_none() && kind != Kind::Outer {
                     return Ok(None);
                 }
+
                 let right = right(context, key, None)?;
                 let times = [left.as_ref().map(|(_, time)| *time), right.as_ref().map(|(_, time)| *time)];
                 let joined =

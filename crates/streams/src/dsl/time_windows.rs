@@ -77,7 +77,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> TimeWindowedKStream<K, V> {
 
     /// Counts the records per key and window.
     pub fn count(&self) -> KTable<Windowed<K>, i64> {
-        self.stream.burn_number_of_count();
+        self.stream.skip_name_index_of_count();
         self.fold("KSTREAM-AGGREGATE-", Fold::count())
     }
 
@@ -135,6 +135,7 @@ impl<K: DefaultSerde, A: DefaultSerde> WindowTable<K, A> {
         Self { name, ..Self::of_store(store, &materialized, windows, retention, emit, stream.keys.clone()) }
     }
 
+    /// Creates the table for a store with this name. The table's node has no name.
     pub(crate) fn of_store(
         name: String,
         materialized: &Materialized,
@@ -245,9 +246,9 @@ impl<K, A> TypedWindows<K, A> {
         context: &mut Context<'_>,
         timestamp: i64,
         grace: i64,
-        closing: Option<&Closing>,
+        final_results: Option<&FinalResults>,
     ) -> i64 {
-        context.close_time(self.store, timestamp, grace, closing.is_some())
+        context.close_time(self.store, timestamp, grace, final_results.is_some())
     }
 
     /// Advances the stream time to a record's timestamp, and returns it.
@@ -294,7 +295,10 @@ impl<K, A> TypedWindows<K, A> {
     ) -> Result<Vec<Found<A>>, BoxError> {
         let store = context.state.stores[self.store].window();
         let found = store.fetch(key, starts, order).map_err(|source| self.failed(source))?;
-        found.into_iter().map(|one| Ok((one.start, self.value(&one.value)?, one.timestamp))).collect()
+        found
+            .into_iter()
+            .map(|window| Ok((window.start, self.value(&window.value)?, window.timestamp)))
+            .collect()
     }
 
     pub(crate) fn fetch_all(
@@ -304,9 +308,9 @@ impl<K, A> TypedWindows<K, A> {
     ) -> Result<Vec<(K, Found<A>)>, BoxError> {
         let store = context.state.stores[self.store].window();
         let found = store.fetch_all(starts).map_err(|source| self.failed(source))?;
-        let read = |(key, one): (Bytes, crate::store::window::InWindow)| {
+        let read = |(key, window): (Bytes, crate::store::window::WindowEntry)| {
             let key = self.keys.deserialize(&self.topic, &key)?;
-            Ok((key, (one.start, self.value(&one.value)?, one.timestamp)))
+            Ok((key, (window.start, self.value(&window.value)?, window.timestamp)))
         };
         found.into_iter().map(read).collect()
     }
@@ -331,6 +335,7 @@ impl<K, A> TypedWindows<K, A> {
     }
 }
 
+/// Builds the node that adds each record to the aggregates of all windows that contain its timestamp.
 pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
     table: &WindowTable<K, A>,
     windows: TimeWindows,
@@ -341,7 +346,8 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
     Arc::new(move |setup| {
         let (store, fold) = (spec.open(setup)?, fold.clone());
         let sends_old_values = old.load(Ordering::Relaxed);
-        let closing = (emit == EmitStrategy::OnWindowClose).then(|| Closing::new(&spec.store.name));
+        let final_results =
+            (emit == EmitStrategy::OnWindowClose).then(|| FinalResults::new(&spec.store.name));
         Ok(step(move |context, flow| {
             let Some(key) = flow.key::<K>() else {
                 context.drop_record("it has no key");
@@ -352,26 +358,33 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
                 context.drop_record("it has no value");
                 return Ok(());
             }
-            let close_time = store.close_time(context, flow.timestamp, windows.grace, closing.as_ref());
-            if let Some(closing) = &closing {
+
+            // Final results are emitted before the stream time advances, because the store's retention could then hide
+            // them.
+            let close_time = store.close_time(context, flow.timestamp, windows.grace, final_results.as_ref());
+            if let Some(final_results) = &final_results {
                 let last = close_time - windows.size;
                 let first = |closed: i64| (closed - windows.size).max(0) + 1;
-                closing.emit(context, flow, &store, close_time, (first, last), windows.size)?;
+                final_results.emit(context, flow, &store, close_time, (first, last), windows.size)?;
             }
             store.advance_time(context, flow.timestamp);
+
             let bytes = store.key(key)?;
             for window in windows.windows_for(flow.timestamp) {
                 if window.end <= close_time {
                     context.drop_late_record("its window is closed");
                     continue;
                 }
+
                 let before = store.fetch_one(context, &bytes, window.start)?;
                 let timestamp = before.as_ref().map_or(flow.timestamp, |(_, time)| flow.timestamp.max(*time));
                 let before = before.map(|(aggregate, _)| aggregate).or_else(&*fold.initial);
                 let old =
                     before.as_ref().filter(|_| sends_old_values).map(|old| store.copy(old)).transpose()?;
                 let new = fold.add(key, value, before);
-                if store.put(context, &bytes, Some(&new), window.start, timestamp)? && closing.is_none() {
+
+                if store.put(context, &bytes, Some(&new), window.start, timestamp)? && final_results.is_none()
+                {
                     let windowed = Windowed { key: key.clone(), window };
                     let change = flow.with_key(Some(&windowed)).with_change(Some(&new), old.as_ref());
                     context.forward(&change.at(timestamp))?;
@@ -386,21 +399,23 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
 ///
 /// Callers emit before they advance the stream time to the record that closes the windows, because the store's retention
 /// could then hide them. For the same reason emission is not throttled.
-pub(crate) struct Closing {
+pub(crate) struct FinalResults {
     store: Arc<str>,
 }
 
-impl Closing {
+impl FinalResults {
     pub(crate) fn new(store: &str) -> Self {
         Self { store: store.into() }
     }
 
-    /// Returns the previous close time, if the close time has advanced.
+    /// Returns `None` if the close time has not advanced. Otherwise returns the previous close time, which is itself
+    /// `None` before the first emission.
     pub(crate) fn is_due(&self, context: &Context<'_>, close_time: i64) -> Option<Option<i64>> {
         let closed = context.state.closed.get(&self.store).copied();
         closed.is_none_or(|closed| closed < close_time).then_some(closed)
     }
 
+    /// Records that the windows up to this close time have been emitted.
     pub(crate) fn done(&self, context: &mut Context<'_>, close_time: i64) {
         context.state.closed.insert(self.store.clone(), close_time);
     }
@@ -419,12 +434,14 @@ impl Closing {
         if last < 0 {
             return Ok(());
         }
+
         let ready = store.fetch_all(context, closed.map_or(0, first)..=last)?;
         for (key, (start, value, timestamp)) in ready {
             let windowed = Windowed { key, window: Window { start, end: start.saturating_add(size) } };
             let change = flow.with_key(Some(&windowed)).with_change(Some(&value), None);
             context.forward(&change.at(timestamp))?;
         }
+
         self.done(context, close_time);
         Ok(())
     }

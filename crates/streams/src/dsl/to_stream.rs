@@ -24,7 +24,7 @@ pub(super) struct ToStream<K, V> {
     pub(super) topic: std::sync::Arc<str>,
     /// False for a versioned table, all of whose updates must be forwarded.
     pub(super) is_cacheable: bool,
-    /// With each update, the input record that caused it, which an error is attributed to.
+    /// The cached updates, each with the input record that caused it. Errors are attributed to that input record.
     pub(super) cache: RecordCache<Current>,
     /// The recent time to forward a cached record.
     pub(super) forward_time: Option<Duration>,
@@ -38,12 +38,15 @@ impl<K: 'static, V: 'static> ToStream<K, V> {
             && self.forward_time.is_none_or(|time| time.mul_f64(records as f64) > FLUSH_TIME)
     }
 
+    /// Forwards cached records until the cache fits into `limit` bytes and a commit could empty it in time.
     fn evict(&mut self, context: &mut Context<'_>, limit: usize) -> Result<(), BoxError> {
         while let Some((record, cause)) = self.cache.evict(if self.is_too_slow() { 0 } else { limit }) {
             let began = Instant::now();
             let key = from_bytes(&*self.keys, &self.topic, record.key.as_ref())?;
             let value = from_bytes(&*self.values, &self.topic, record.value.as_ref())?;
             let timestamp = record.timestamp.unwrap_or(0);
+
+            // While the update is forwarded, the input record that caused it is the task's current record.
             let current = std::mem::replace(&mut context.state.record, cause);
             let forwarded = context.forward(&Flow {
                 key: erase(key.as_ref()),
@@ -55,12 +58,11 @@ impl<K: 'static, V: 'static> ToStream<K, V> {
             });
             context.state.record = current;
             forwarded?;
-            // It rises slowly, so that one preemption does not empty the cache.
-            self.forward_time = Some(
-                self.forward_time
-                    .map_or(Duration::MAX, |time| time * 2 + Duration::from_micros(1))
-                    .min(began.elapsed()),
-            );
+
+            // The estimate at most doubles per record, so that one preemption of the thread does not empty the cache.
+            let estimate_max =
+                self.forward_time.map_or(Duration::MAX, |time| time * 2 + Duration::from_micros(1));
+            self.forward_time = Some(estimate_max.min(began.elapsed()));
         }
         Ok(())
     }
@@ -68,7 +70,8 @@ impl<K: 'static, V: 'static> ToStream<K, V> {
 
 impl<K: 'static, V: 'static> Node for ToStream<K, V> {
     fn start(&mut self, context: &mut Context<'_>) -> Result<(), BoxError> {
-        // A late record would see later state, and a commit would wait for its call.
+        // Updates are not cached if a downstream node has a store or makes async calls. A delayed update would see
+        // later state in the store, and a commit would have to wait for the update's call.
         let needs_every_record_in_time = |node: usize| {
             context.plan.resources[node].iter().any(|resource| matches!(resource, Resource::Store(_)))
                 || context.nodes[node].as_ref().is_some_and(|node| node.concurrency().is_some())
@@ -83,11 +86,14 @@ impl<K: 'static, V: 'static> Node for ToStream<K, V> {
         if limit == 0 || !self.is_cacheable {
             return context.forward(&flow.with_value(flow.value::<V>()));
         }
+
         let mut record = Record::new(self.topic.clone());
         record.key = to_bytes(&*self.keys, &self.topic, flow.key::<K>())?;
         record.value = to_bytes(&*self.values, &self.topic, flow.value::<V>())?;
         (record.timestamp, record.headers) = (Some(flow.timestamp), flow.headers.to_vec());
-        // Copies, so that the cache does not keep whole fetch responses in memory.
+
+        // The input record is needed only for error handling. Its bytes are copied, so that the cache does not keep
+        // whole fetch responses in memory.
         let (errors, mut cause) = (&context.state.errors, context.state.record.clone());
         let is_needed = errors.handler.is_some() || errors.dead_letter_topic.is_some();
         for bytes in [&mut cause.key, &mut cause.value] {
@@ -99,6 +105,7 @@ impl<K: 'static, V: 'static> Node for ToStream<K, V> {
         };
         let headers = cause.original_headers.take().filter(|_| is_needed);
         cause.original_headers = headers.map(|headers| headers.iter().map(copy).collect());
+
         self.cache.put(record, cause);
         self.evict(context, limit)
     }

@@ -1,4 +1,4 @@
-//! The task assignor: balanced and sticky, because moving a task means restoring its state. Pure.
+//! The task assignor: balanced and sticky, because moving a task means restoring its state. This module does no I/O.
 //!
 //! Invariant: each task is active on exactly one member, task counts differ by at most one, and the result
 //! does not depend on the order of the members.
@@ -14,20 +14,20 @@ use crate::task::TaskId;
 pub(crate) struct Info {
     /// The member's process id. A standby is never placed in the same process as its active task.
     pub(crate) process: String,
-    /// Its current active tasks.
+    /// The member's current active tasks.
     pub(crate) active: BTreeSet<TaskId>,
-    /// Its current standby tasks.
+    /// The member's current standby tasks.
     pub(crate) standby: BTreeSet<TaskId>,
-    /// Its `application.server` address.
+    /// The member's `application.server` address.
     #[serde(default)]
     pub(crate) server: Option<String>,
 }
 
 /// A member's assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Share {
+pub(crate) struct Assignment {
     pub(crate) active: BTreeSet<TaskId>,
-    /// The standby tasks, whose state it replicates for failover.
+    /// The standby tasks, whose state the member replicates for failover.
     pub(crate) standby: BTreeSet<TaskId>,
     /// The `application.server` addresses of all members.
     #[serde(default)]
@@ -35,13 +35,14 @@ pub(crate) struct Share {
     /// The total number of tasks in the group's assignment.
     #[serde(default)]
     pub(crate) tasks: usize,
-    /// Empty if the leader runs an earlier release.
+    /// The application's instances with their stateful tasks. Empty if the leader runs an earlier release.
     #[serde(default)]
     pub(crate) hosts: Hosts,
 }
 
-impl Share {
-    /// Returns the hosts. A static member inherits its assignment, which may name it by an earlier process id.
+impl Assignment {
+    /// Returns the hosts, with this member's instance under the id `process`. A static member inherits its assignment,
+    /// which may name the instance by an earlier process id.
     pub(crate) fn hosts_seen_by(&self, process: &str) -> Hosts {
         let name = |id: &str, host: &Host| {
             if host.active.is_disjoint(&self.active) { id } else { process }.to_owned()
@@ -63,7 +64,7 @@ pub(crate) struct Host {
 /// Groups the `stateful` tasks of an assignment by instance.
 pub(crate) fn hosts(
     members: &BTreeMap<String, Info>,
-    shares: &BTreeMap<String, Share>,
+    shares: &BTreeMap<String, Assignment>,
     stateful: &BTreeSet<TaskId>,
 ) -> Hosts {
     let mut hosts = Hosts::new();
@@ -80,46 +81,54 @@ pub(crate) fn assign(
     members: &BTreeMap<String, Info>,
     tasks: &BTreeSet<TaskId>,
     stateful: &BTreeSet<TaskId>,
-    copies: usize,
-) -> BTreeMap<String, Share> {
-    let mut shares: BTreeMap<String, Share> =
-        members.keys().map(|id| (id.clone(), Share::default())).collect();
+    standby_replicas: usize,
+) -> BTreeMap<String, Assignment> {
+    let mut shares: BTreeMap<String, Assignment> =
+        members.keys().map(|id| (id.clone(), Assignment::default())).collect();
     if members.is_empty() {
         return shares;
     }
-    let least = tasks.len() / members.len();
+
+    let quota = tasks.len() / members.len();
     // This many members get one extra task.
-    let mut larger = tasks.len() % members.len();
-    let mut give = |shares: &mut BTreeMap<String, Share>, id: &str, task: TaskId| {
+    let mut extra_slots = tasks.len() % members.len();
+    let mut try_assign = |shares: &mut BTreeMap<String, Assignment>, id: &str, task: TaskId| {
         let share = shares.get_mut(id).expect("every member has an assignment");
-        let has_room = share.active.len() < least || share.active.len() == least && larger > 0;
+        let has_room = share.active.len() < quota || share.active.len() == quota && extra_slots > 0;
         if has_room {
-            larger -= usize::from(share.active.len() == least);
+            extra_slots -= usize::from(share.active.len() == quota);
             share.active.insert(task);
         }
         has_room
     };
-    let mut left = Vec::new();
+
+    // A task stays with its current owner, if that member has room.
+    let mut unassigned = Vec::new();
     for task in tasks {
         let owner = members.iter().find(|(_, info)| info.active.contains(task));
-        if !owner.is_some_and(|(id, _)| give(&mut shares, id, *task)) {
-            left.push(*task);
+        if !owner.is_some_and(|(id, _)| try_assign(&mut shares, id, *task)) {
+            unassigned.push(*task);
         }
     }
-    for task in left {
-        let mut near: Vec<_> = members.iter().filter(|(_, info)| info.standby.contains(&task)).collect();
-        near.sort_by_key(|(id, _)| shares[*id].active.len());
-        if near.iter().any(|(id, _)| give(&mut shares, id, task)) {
+
+    // Any other task goes to a member that has its standby, or else to the least loaded member.
+    for task in unassigned {
+        let mut standbys: Vec<_> = members.iter().filter(|(_, info)| info.standby.contains(&task)).collect();
+        standbys.sort_by_key(|(id, _)| shares[*id].active.len());
+        if standbys.iter().any(|(id, _)| try_assign(&mut shares, id, task)) {
             continue;
         }
-        let idlest = shares.iter().min_by_key(|(_, share)| share.active.len()).map(|(id, _)| id.clone());
-        let given = idlest.is_some_and(|id| give(&mut shares, &id, task));
-        assert!(given, "the least loaded member has capacity");
+        let least_loaded =
+            shares.iter().min_by_key(|(_, share)| share.active.len()).map(|(id, _)| id.clone());
+        let is_assigned = least_loaded.is_some_and(|id| try_assign(&mut shares, &id, task));
+        assert!(is_assigned, "the least loaded member has capacity");
     }
+
+    // Each replica of a task is in another process. Members that already have the task's state are preferred.
     for task in stateful.intersection(tasks) {
         let owner = shares.iter().find(|(_, share)| share.active.contains(task));
         let mut processes = BTreeSet::from([&members[owner.expect("every task has a member").0].process]);
-        for _ in 0..copies {
+        for _ in 0..standby_replicas {
             let others = members.iter().filter(|(_, info)| !processes.contains(&info.process));
             let best = others.min_by_key(|(id, info)| {
                 let has_state = info.standby.contains(task) || info.active.contains(task);
@@ -130,24 +139,27 @@ pub(crate) fn assign(
             shares.get_mut(id).expect("every member has an assignment").standby.insert(*task);
         }
     }
+
     let servers: BTreeSet<_> = members.values().filter_map(|info| info.server.clone()).collect();
     shares.values_mut().for_each(|share| share.servers.clone_from(&servers));
     shares
 }
 
-/// Like [`assign`], but the `colocated` tasks count as one, and stay together.
+/// Like [`assign`], but the `colocated` tasks count as one task, and stay together.
 pub(crate) fn assign_colocated(
     members: &BTreeMap<String, Info>,
     tasks: &BTreeSet<TaskId>,
     stateful: &BTreeSet<TaskId>,
-    copies: usize,
+    standby_replicas: usize,
     colocated: &BTreeSet<TaskId>,
-) -> BTreeMap<String, Share> {
+) -> BTreeMap<String, Assignment> {
+    // One task, stateful if possible, stands in for all colocated tasks during the assignment.
     let Some(proxy) = colocated.intersection(stateful).chain(colocated).next() else {
-        return assign(members, tasks, stateful, copies);
+        return assign(members, tasks, stateful, standby_replicas);
     };
     let units = tasks.difference(colocated).chain([proxy]).copied().collect();
-    let mut shares = assign(members, &units, stateful, copies);
+    let mut shares = assign(members, &units, stateful, standby_replicas);
+
     for share in shares.values_mut() {
         if share.active.contains(proxy) {
             share.active.extend(colocated);
@@ -167,13 +179,13 @@ mod tests {
         (0..count).map(|partition| TaskId { subtopology: 0, partition }).collect()
     }
 
-    fn info(process: &str, share: &Share) -> Info {
+    fn info(process: &str, share: &Assignment) -> Info {
         let (active, standby) = (share.active.clone(), share.standby.clone());
         Info { process: process.to_owned(), active, standby, server: Some(format!("{process}:80")) }
     }
 
-    fn moved(before: &BTreeMap<String, Share>, after: &BTreeMap<String, Share>) -> usize {
-        let kept = |(id, share): (&String, &Share)| {
+    fn moved(before: &BTreeMap<String, Assignment>, after: &BTreeMap<String, Assignment>) -> usize {
+        let kept = |(id, share): (&String, &Assignment)| {
             before.get(id).map_or(0, |before| share.active.intersection(&before.active).count())
         };
         after.values().map(|share| share.active.len()).sum::<usize>() - after.iter().map(kept).sum::<usize>()
@@ -183,8 +195,8 @@ mod tests {
     #[test]
     fn tasks_stay_where_their_state_is() {
         let all = tasks(10);
-        let mut shares: BTreeMap<String, Share> = BTreeMap::new();
-        let check = |shares: &mut BTreeMap<String, Share>, ids: &[&str], moves: usize| {
+        let mut shares: BTreeMap<String, Assignment> = BTreeMap::new();
+        let check = |shares: &mut BTreeMap<String, Assignment>, ids: &[&str], moves: usize| {
             let join = |id: &&str| {
                 let share = shares.get(*id).cloned().unwrap_or_default();
                 ((*id).to_owned(), info(id, &share))

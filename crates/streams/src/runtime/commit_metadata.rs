@@ -11,8 +11,8 @@
 //! ~rHASH   a hash of the id of a repartition topic that the task writes
 //! ~p       the partition count of this offset's topic when the group first committed it
 //! ```
-//! Kafka Streams has only the first kind of entry, and ignores the others. They name a store by a hash, because brokers
-//! limit the metadata to 4 KiB.
+//! Kafka Streams has only the first kind of entry, and ignores the others. The other entries name a store by a hash,
+//! because brokers limit the metadata to 4 KiB.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -58,7 +58,7 @@ fn hash(text: &str) -> u32 {
     u32::from_be_bytes([a, b, c, d])
 }
 
-/// Hashes what a store's state means, and what restores it.
+/// Hashes a store's definition together with where its state is restored from.
 fn definition(topology: &Topology, store: &str) -> Option<i64> {
     let spec = topology.store(store)?;
     let restored_from = match (topology.is_logged(store), spec.logged) {
@@ -81,17 +81,17 @@ impl CommitMetadata {
     /// Merges the metadata of a task's inputs. Times only grow, so the highest is the latest.
     pub(crate) fn of_task(inputs: &[TopicPartition], committed: &Committed) -> Self {
         let mut merged = Self::default();
-        for one in
-            inputs.iter().filter_map(|input| committed.get(input)).map(|one| Self::decode(&one.metadata))
-        {
-            merged.partition_time = merged.partition_time.max(one.partition_time);
-            for (name, value) in one.entries {
+        for offset in inputs.iter().filter_map(|input| committed.get(input)) {
+            let metadata = Self::decode(&offset.metadata);
+            merged.partition_time = merged.partition_time.max(metadata.partition_time);
+            for (name, value) in metadata.entries {
                 merged.entries.entry(name).and_modify(|known| *known = value.max(*known)).or_insert(value);
             }
         }
         merged
     }
 
+    /// Returns, by store name, the time up to which final results were emitted.
     pub(crate) fn close_times(&self) -> BTreeMap<Arc<str>, i64> {
         let of_stores = self.entries.iter().filter(|(name, _)| !name.starts_with('~'));
         of_stores.map(|(name, time)| (name.clone(), *time)).collect()

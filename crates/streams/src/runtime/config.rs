@@ -35,12 +35,12 @@ pub enum DefaultStore {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum OutputOrder {
-    /// Those of one task, as in Kafka Streams.
+    /// The partitions of one task, as in Kafka Streams.
     #[default]
     Task,
-    /// Those of all tasks on a thread.
+    /// The partitions of all tasks on a thread.
     Thread,
-    /// All of them. Needs [`StreamsOptions::task_colocation`].
+    /// All partitions of the application. Needs [`StreamsOptions::task_colocation`].
     Application,
 }
 
@@ -89,7 +89,9 @@ pub struct StreamsOptions {
     async_timeout: Option<Duration>,
     /// How long work may be aborted and repeated without a commit (`task.timeout.ms`).
     pub(crate) task_timeout: Duration,
+    /// See [`Self::on_late_records`].
     pub(crate) on_late: Arc<dyn Fn(u64) + Send + Sync>,
+    /// See [`Self::on_lost_records`].
     pub(crate) on_lost: OnLost,
     pub(crate) misplaced_keys: MisplacedKeys,
     pub(crate) validates_timestamps: bool,
@@ -166,8 +168,9 @@ impl StreamsOptions {
         self
     }
 
-    /// Creates the changelogs of windows and sessions without a time limit, and deletes their records as stream time passes.
-    /// Otherwise the brokers delete them by the clock, including the open windows of old records.
+    /// Creates the changelogs of windows and sessions without a time limit, and deletes their records as stream time
+    /// passes. Otherwise the brokers delete the records by the wall clock, including those of open windows with old
+    /// timestamps.
     pub fn event_time_retention(mut self, is_enabled: bool) -> Self {
         self.has_event_time_retention = is_enabled;
         self
@@ -256,12 +259,12 @@ impl StreamsOptions {
     }
 
     /// Returns the heartbeat interval, capped at a third of the session timeout.
-    pub(crate) fn beats_every(&self) -> Duration {
+    pub(crate) fn effective_heartbeat_interval(&self) -> Duration {
         self.heartbeat_interval.min(self.session_timeout / 3).max(Duration::from_millis(1))
     }
 
     /// Returns the effective commit interval.
-    pub(crate) fn commits_every(&self) -> Duration {
+    pub(crate) fn effective_commit_interval(&self) -> Duration {
         self.commit_interval.unwrap_or(match self.guarantee {
             Guarantee::AtLeastOnce => Duration::from_secs(30),
             Guarantee::ExactlyOnce => Duration::from_millis(100),
@@ -345,8 +348,8 @@ impl StreamsOptions {
         self
     }
 
-    /// Makes a static member (`group.instance.id`) leave its group when it is closed, as a dynamic one does. It then keeps
-    /// its tasks only across a crash.
+    /// Makes a static member (`group.instance.id`) leave its group when it is closed, as a dynamic member does. The
+    /// member then keeps its tasks only across a crash.
     pub fn leave_group_on_close(mut self, leave: bool) -> Self {
         self.leave_group_on_close = leave;
         self
@@ -487,6 +490,7 @@ impl StreamsOptions {
             "auto.commit.interval.ms",
             "partition.assignment.strategy",
         ];
+
         let (mut consumer, mut producer) = (self.consumer()?, self.producer()?);
         let mut unused = Vec::new();
         for (name, value) in &self.clients {
@@ -500,6 +504,7 @@ impl StreamsOptions {
         Ok(unused)
     }
 
+    /// Returns the options of the application's consumers: the library's defaults, overridden by the user's settings.
     pub(crate) fn consumer(&self) -> Result<Secured<ConsumerOptions>> {
         let mut options = self.base_client().consumer();
         options.max_poll_records = 1000;
@@ -518,6 +523,7 @@ impl StreamsOptions {
         Ok(self.consumer()?.map(|consumer| consumer.client).connect().await?)
     }
 
+    /// Returns the options of the application's producers: the library's defaults, overridden by the user's settings.
     pub(crate) fn producer(&self) -> Result<Secured<ProducerOptions>> {
         let mut options = self.base_client().producer();
         options.linger = Duration::from_millis(100);
@@ -525,9 +531,11 @@ impl StreamsOptions {
         // Keep this short: after a crash, the task's next owner waits for the open transaction to time out.
         options.transaction_timeout = Duration::from_secs(10);
         if self.guarantee == Guarantee::ExactlyOnce {
-            options.transaction_timeout =
-                options.transaction_timeout.max(self.commits_every().saturating_add(Duration::from_secs(5)));
+            options.transaction_timeout = options
+                .transaction_timeout
+                .max(self.effective_commit_interval().saturating_add(Duration::from_secs(5)));
         }
+
         for (name, value) in &self.clients {
             let name = name.strip_prefix("producer.").unwrap_or(name);
             options.set(name, value)?;
@@ -546,7 +554,7 @@ impl StreamsOptions {
             return Err(Error::Config("Invalid value 0 for configuration num.stream.threads".to_owned()));
         }
         if self.guarantee == Guarantee::ExactlyOnce
-            && self.producer()?.transaction_timeout <= self.commits_every()
+            && self.producer()?.transaction_timeout <= self.effective_commit_interval()
         {
             tracing::warn!(
                 application = self.application_id,
@@ -559,10 +567,12 @@ impl StreamsOptions {
                 "the setting {name} is unknown or has no effect"
             );
         }
+
         Streams::start(self, topology).await
     }
 }
 
+/// Strips the prefix with which a setting addresses the consumers.
 fn consumer_key(name: &str) -> &str {
     name.strip_prefix("consumer.").or_else(|| name.strip_prefix("main.consumer.")).unwrap_or(name)
 }
@@ -573,8 +583,9 @@ mod tests {
 
     #[test]
     fn heartbeats_come_as_configured_and_within_the_session() {
-        let with =
-            |name, value| Streams::builder("a", "").set(name, value).unwrap().beats_every().as_millis();
+        let with = |name, value| {
+            Streams::builder("a", "").set(name, value).unwrap().effective_heartbeat_interval().as_millis()
+        };
         assert_eq!(with("heartbeat.interval.ms", "200"), 200);
         assert_eq!(with("heartbeat.interval.ms", "0"), 1);
         assert_eq!(with("session.timeout.ms", "60000"), 3000);

@@ -1,4 +1,4 @@
-//! Decides which sub-topologies must keep event-time order across their partitions. Pure.
+//! Decides which sub-topologies must keep event-time order across their partitions. This module does no I/O.
 //!
 //! Each partition of a repartition topic mixes the records of all upstream tasks. If one of them runs ahead, windows close early
 //! and joins see table rows from the future. So the tasks of a writer are merged by timestamp, which needs them on one thread.
@@ -13,19 +13,24 @@ use crate::topology::Subtopology;
 #[derive(Clone, Debug)]
 pub(super) struct Stage {
     pub(super) subtopology: usize,
-    /// The sub-topologies that write each input which is a [link](links), except those in a cycle with this one.
+    /// For each input that is a [link](links), the sub-topologies that write the input, except those in a cycle with
+    /// this stage.
     pub(super) writers: BTreeMap<String, Vec<usize>>,
-    /// The inputs of a merged stage that it also writes, directly or through other stages. The merge does not wait for them.
+    /// The inputs that a merged stage also writes, directly or through other stages. The merge does not wait for these
+    /// inputs.
     pub(super) loop_inputs: BTreeSet<String>,
-    /// Whether records that have been through the loop meet the other records in a store, so that those must not run ahead.
+    /// Whether records that have been through the loop meet new records in a store, so that new records must not run
+    /// ahead.
     pub(super) waits_for_loop: bool,
     /// Whether a thread's tasks take turns by timestamp.
     pub(super) is_merged: bool,
-    /// Whether windows or joins depend on its order, so that waiting for a slow partition is worth some latency.
+    /// Whether windows or joins depend on the stage's order, so that waiting for a slow partition is worth some
+    /// latency.
     pub(super) is_time_sensitive: bool,
-    /// Whether that order holds only if its tasks share a thread with those of the other such stages.
+    /// Whether the stage's order holds only if its tasks share a thread with the tasks of the other stages that have
+    /// this flag.
     pub(super) needs_one_thread: bool,
-    /// Whether no stage reads what it writes.
+    /// Whether no stage reads what this stage writes.
     pub(super) is_last: bool,
 }
 
@@ -39,62 +44,77 @@ impl Stage {
 /// Returns the stages, with writers before their readers.
 pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
     let links = links(all);
-    let reach: Vec<_> = all.iter().map(|one| downstream(all, &links, one)).collect();
+    let reach: Vec<_> = all.iter().map(|subtopology| downstream(all, &links, subtopology)).collect();
     let is_cyclic = |id: usize| reach[id].contains(&id);
-    let is_join = |one: &Subtopology| {
-        one.sources.len() > 1
-            && !one.stores.is_empty()
-            && !one.sources.iter().any(|topic| is_foreign_key_topic(one, topic))
+    let is_join = |subtopology: &Subtopology| {
+        subtopology.sources.len() > 1
+            && !subtopology.stores.is_empty()
+            && !subtopology.sources.iter().any(|topic| is_foreign_key_topic(subtopology, topic))
     };
-    let uses_time =
-        |one: &Subtopology| is_join(one) || one.stores.iter().any(|store| store.layout != Layout::KeyValue);
-    let stage = |one: &Subtopology| {
+    let uses_time = |subtopology: &Subtopology| {
+        is_join(subtopology) || subtopology.stores.iter().any(|store| store.layout != Layout::KeyValue)
+    };
+
+    let stage = |subtopology: &Subtopology| {
         let writers = |topic: &String| {
             all.iter()
-                .filter(|other| other.sinks.contains(topic) && !reach[one.id].contains(&other.id))
+                .filter(|other| other.sinks.contains(topic) && !reach[subtopology.id].contains(&other.id))
                 .map(|other| other.id)
                 .collect()
         };
-        // A foreign-key join reads what it writes. Its result does not depend on order.
+
+        // A foreign-key join reads the topics that it writes, but its result does not depend on their order.
         let writes_ordered_topic = all.iter().any(|reader| {
-            links[reader.id].intersection(&one.sinks).any(|topic| !is_foreign_key_topic(reader, topic))
+            links[reader.id]
+                .intersection(&subtopology.sinks)
+                .any(|topic| !is_foreign_key_topic(reader, topic))
         });
         let is_merged = writes_ordered_topic
-            || !is_cyclic(one.id) && (output != OutputOrder::Task || !reach[one.id].is_empty());
-        let is_in_loop =
-            |topic: &&String| is_merged && reach[one.id].iter().any(|id| all[*id].sinks.contains(*topic));
-        let loop_inputs: BTreeSet<_> = links[one.id].iter().filter(is_in_loop).cloned().collect();
+            || !is_cyclic(subtopology.id)
+                && (output != OutputOrder::Task || !reach[subtopology.id].is_empty());
+
+        let is_in_loop = |topic: &&String| {
+            is_merged && reach[subtopology.id].iter().any(|id| all[*id].sinks.contains(*topic))
+        };
+        let loop_inputs: BTreeSet<_> = links[subtopology.id].iter().filter(is_in_loop).cloned().collect();
         let meets_loop = |topics: &BTreeSet<String>| {
-            topics.intersection(&loop_inputs).any(|topic| !is_foreign_key_topic(one, topic))
+            topics.intersection(&loop_inputs).any(|topic| !is_foreign_key_topic(subtopology, topic))
                 && !topics.is_subset(&loop_inputs)
         };
+
         let needs_one_thread = is_merged
-            && (output == OutputOrder::Application || reach[one.id].iter().any(|id| uses_time(&all[*id])))
-            || is_join(one) && !links[one.id].is_empty();
+            && (output == OutputOrder::Application
+                || reach[subtopology.id].iter().any(|id| uses_time(&all[*id])))
+            || is_join(subtopology) && !links[subtopology.id].is_empty();
         Stage {
-            subtopology: one.id,
-            writers: links[one.id].iter().map(|topic| (topic.clone(), writers(topic))).collect(),
-            waits_for_loop: one.store_sources.values().any(meets_loop),
+            subtopology: subtopology.id,
+            writers: links[subtopology.id].iter().map(|topic| (topic.clone(), writers(topic))).collect(),
+            waits_for_loop: subtopology.store_sources.values().any(meets_loop),
             loop_inputs,
             is_merged,
             is_time_sensitive: needs_one_thread || output != OutputOrder::Task,
             needs_one_thread,
-            is_last: all.iter().all(|reader| reader.sources.iter().all(|topic| !one.sinks.contains(topic)))
-                && reach[one.id].is_empty(),
+            is_last: all
+                .iter()
+                .all(|reader| reader.sources.iter().all(|topic| !subtopology.sinks.contains(topic)))
+                && reach[subtopology.id].is_empty(),
         }
     };
-    let mut stages: Vec<_> = all.iter().filter(|one| !one.is_global).map(stage).collect();
+
+    // A writer reaches more sub-topologies than its readers do, so this order puts writers first.
+    let mut stages: Vec<_> = all.iter().filter(|subtopology| !subtopology.is_global).map(stage).collect();
     stages.sort_by_key(|stage| {
         std::cmp::Reverse(reach[stage.subtopology].len() - usize::from(is_cyclic(stage.subtopology)))
     });
     stages
 }
 
+/// Returns whether a topic is the subscription or response topic of a foreign-key join.
 fn is_foreign_key_topic(reader: &Subtopology, topic: &str) -> bool {
     reader.repartition.contains_key(topic) && !topic.ends_with("-repartition")
 }
 
-/// Returns the sub-topologies that the records of one reach.
+/// Returns the sub-topologies that the records of sub-topology `id` reach.
 pub(super) fn fed_by(all: &[Subtopology], id: usize) -> BTreeSet<usize> {
     downstream(all, &links(all), &all[id])
 }
@@ -107,7 +127,7 @@ pub(super) fn unordered_topics(all: &[Subtopology], stages: &[Stage]) -> BTreeSe
     let shared = writers.filter(|(topic, writers)| {
         writers.len() > 1
             && writers.iter().any(needs_order)
-            && !all.iter().any(|one| is_foreign_key_topic(one, topic))
+            && !all.iter().any(|subtopology| is_foreign_key_topic(subtopology, topic))
     });
     shared.map(|(topic, _)| topic.clone()).collect()
 }
@@ -115,9 +135,11 @@ pub(super) fn unordered_topics(all: &[Subtopology], stages: &[Stage]) -> BTreeSe
 /// Returns the inputs of each sub-topology whose order the application keeps: its repartition topics, and the other topics
 /// that it writes itself, unless they close a loop.
 fn links(all: &[Subtopology]) -> Vec<BTreeSet<String>> {
-    let sources = |one: &Subtopology| if one.is_global { BTreeSet::new() } else { one.sources.clone() };
+    let sources = |subtopology: &Subtopology| {
+        if subtopology.is_global { BTreeSet::new() } else { subtopology.sources.clone() }
+    };
     let sources: Vec<_> = all.iter().map(sources).collect();
-    let of = |reader: &Subtopology| {
+    let links_of = |reader: &Subtopology| {
         let reach = downstream(all, &sources, reader);
         let is_link = |topic: &&String| {
             let mut writers = all.iter().filter(|writer| writer.sinks.contains(*topic)).peekable();
@@ -126,10 +148,11 @@ fn links(all: &[Subtopology]) -> Vec<BTreeSet<String>> {
         };
         sources[reader.id].iter().filter(is_link).cloned().collect()
     };
-    all.iter().map(of).collect()
+    all.iter().map(links_of).collect()
 }
 
-/// The sub-topologies that records reach through these inputs.
+/// Returns the sub-topologies that the records of `from` reach. `inputs` holds the topics to follow, by reading
+/// sub-topology.
 fn downstream(all: &[Subtopology], inputs: &[BTreeSet<String>], from: &Subtopology) -> BTreeSet<usize> {
     let (mut found, mut pending) = (BTreeSet::new(), vec![from]);
     while let Some(writer) = pending.pop() {

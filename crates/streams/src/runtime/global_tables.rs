@@ -18,7 +18,7 @@ use crate::topology::{Globals, Topics, Topology};
 
 const POLL: Duration = Duration::from_millis(100);
 
-/// Creates the empty global stores. They are in memory unless they ask for the disk.
+/// Creates the empty global stores. A global store is in memory unless its definition asks for the disk.
 pub(crate) async fn stores(topology: &Topology, options: &StreamsOptions) -> Result<Globals> {
     let groups =
         topology.subtopologies(&options.application_id, &[]).into_iter().filter(|group| group.is_global);
@@ -55,6 +55,7 @@ pub(crate) fn close(shared: &Shared) {
     }
 }
 
+/// Reads the topics of the global tables into their stores.
 pub(crate) struct GlobalReader {
     consumer: Consumer,
     task: Task,
@@ -75,7 +76,8 @@ impl GlobalReader {
         Ok(reader)
     }
 
-    /// Reads to the end offsets in timestamp order: after partitions were added, a key has rows in two of them.
+    /// Reads to the end offsets. Records are applied in timestamp order, because after partitions were added a key can
+    /// have rows in two partitions.
     async fn catch_up(&mut self, shared: &Shared) -> Result<()> {
         let inputs: Vec<_> = self
             .task
@@ -83,6 +85,7 @@ impl GlobalReader {
             .map(|(topic, partition, _)| TopicPartition::new(topic.clone(), partition))
             .collect();
         let ends = self.consumer.end_offsets(&inputs).await?;
+
         loop {
             let mut behind = Vec::new();
             for (index, input) in inputs.iter().enumerate() {
@@ -90,6 +93,8 @@ impl GlobalReader {
                     behind.push(index);
                 }
             }
+
+            // The oldest record is known only while every partition that is behind has a record buffered.
             while behind.iter().all(|index| self.task.buffered_offsets(*index).is_some())
                 && self.task.process(0)?
             {}
@@ -98,6 +103,8 @@ impl GlobalReader {
             if behind.is_empty() {
                 return Ok(());
             }
+
+            // Pause the partitions whose buffers are full, so that the poll fetches the others.
             let buffered = inputs.iter().zip(self.task.waiting());
             let full = buffered.filter(|(_, (_, _, records))| *records > shared.options.buffered_records);
             self.consumer.pause(&full.map(|(input, _)| input.clone()).collect::<Vec<_>>())?;
@@ -117,6 +124,7 @@ impl GlobalReader {
         }
     }
 
+    /// Applies new records forever, and also reads partitions that are added.
     async fn follow(&mut self, shared: &Shared) -> Result<()> {
         loop {
             let layout = shared.layout.borrow().clone();
@@ -136,6 +144,7 @@ impl GlobalReader {
     }
 }
 
+/// Creates the one task that updates all global stores from these partitions.
 fn task(shared: &Shared, partitions: &[TopicPartition]) -> Result<Task> {
     let (topology, application) = (&shared.topology, shared.application_id());
     let groups = topology.subtopologies(application, &[]).into_iter().filter(|group| group.is_global);
@@ -145,15 +154,16 @@ fn task(shared: &Shared, partitions: &[TopicPartition]) -> Result<Task> {
         let read = partitions.iter().filter(|partition| names.iter().any(|name| **name == *partition.topic));
         read.map(|partition| (partition.topic.clone(), partition.partition.0)).collect()
     };
-    let none = |spec: &crate::store::StoreSpec| {
+    let no_task_store = |spec: &crate::store::StoreSpec| {
         Err(Error::store(&spec.name, "a global table cannot use a task's store"))
     };
     let id = TaskId { subtopology: 0, partition: 0 };
-    let mut task = topology.task(id, &nodes, application, &shared.globals, inputs, none)?;
+    let mut task = topology.task(id, &nodes, application, &shared.globals, inputs, no_task_store)?;
     task.state.errors.handler.clone_from(&shared.options.errors.handler);
     Ok(task)
 }
 
+/// Converts a consumed record to the input of a task.
 pub(crate) fn input(record: client::ConsumerRecord) -> Input {
     Input {
         topic: record.topic,

@@ -1,4 +1,5 @@
-//! Under at-least-once, holds changelog records back until the output that precedes them is acknowledged. Pure.
+//! Under at-least-once, holds changelog records back until the output that precedes them is acknowledged. This module
+//! does no I/O.
 //!
 //! Otherwise a crash could keep the deletion of a buffered record and lose its result, or keep a table's new row and
 //! lose the update of its aggregate. Processing the input again would repair neither.
@@ -24,14 +25,14 @@ struct Held {
     headers: Vec<RecordHeader>,
 }
 
-/// The changelog records of one or more turns.
+/// The changelog records of one or more turns of the stream thread.
 struct Batch<T: ?Sized> {
-    /// The observers of the unacknowledged output of those turns hold a reference.
+    /// Counts the unacknowledged output of the batch's turns: each delivery observer holds a reference.
     outputs: Arc<()>,
     changelogs: Vec<(Arc<str>, Option<PartitionIndex>, Arc<T>)>,
     records: Vec<Held>,
     data: Vec<u8>,
-    /// The records before this index keep their order.
+    /// The records before this index are never reordered by [`HeldChangelogs::hold_session`].
     ordered: usize,
 }
 
@@ -48,10 +49,11 @@ impl<T: ?Sized> Default for Batch<T> {
 }
 
 impl<T: ?Sized> Batch<T> {
-    fn copy(&mut self, record: Record, with: &Arc<T>) -> Held {
-        let known = self.changelogs.iter().rposition(|(.., known)| Arc::ptr_eq(known, with));
+    /// Copies a record's key and value into the batch's buffer.
+    fn copy(&mut self, record: Record, attachment: &Arc<T>) -> Held {
+        let known = self.changelogs.iter().rposition(|(.., known)| Arc::ptr_eq(known, attachment));
         let changelog = known.unwrap_or_else(|| {
-            self.changelogs.push((record.topic, record.partition, with.clone()));
+            self.changelogs.push((record.topic, record.partition, attachment.clone()));
             self.changelogs.len() - 1
         });
         let [key, value] = [record.key, record.value].map(|bytes| {
@@ -65,14 +67,15 @@ impl<T: ?Sized> Batch<T> {
     fn into_records(self) -> impl Iterator<Item = (Record, Arc<T>)> {
         let (data, changelogs) = (Bytes::from(self.data), self.changelogs);
         self.records.into_iter().map(move |Held { changelog, timestamp, key, value, headers }| {
-            let (topic, partition, with) = changelogs[changelog].clone();
+            let (topic, partition, attachment) = changelogs[changelog].clone();
             let [key, value] = [key, value].map(|range| Some(data.slice(range?)));
-            (Record { topic, partition, timestamp, key, value, headers }, with)
+            (Record { topic, partition, timestamp, key, value, headers }, attachment)
         })
     }
 }
 
-/// Each changelog partition has one `T`, which is returned with its records.
+/// The held changelog records, in batches. Each changelog partition has one attached `T`, which is returned with its
+/// records.
 pub(super) struct HeldChangelogs<T: ?Sized> {
     open: Batch<T>,
     closed: VecDeque<Batch<T>>,
@@ -85,23 +88,25 @@ impl<T: ?Sized> Default for HeldChangelogs<T> {
 }
 
 impl<T: ?Sized> HeldChangelogs<T> {
-    /// Returns a receipt for output records, to be dropped when their deliveries have ended.
+    /// Returns a receipt for output records. The open batch is not released until all of its receipts have been
+    /// dropped.
     pub(super) fn output(&self) -> Arc<()> {
         self.open.outputs.clone()
     }
 
-    pub(super) fn hold(&mut self, record: Record, with: &Arc<T>) {
-        let held = self.open.copy(record, with);
+    pub(super) fn hold(&mut self, record: Record, attachment: &Arc<T>) {
+        let held = self.open.copy(record, attachment);
         self.open.records.push(held);
     }
 
-    /// Holds a merged session before the deletions of its parts, which precede it. A crash in between then leaves
-    /// the records counted twice, and not lost.
-    pub(super) fn hold_session(&mut self, record: Record, with: &Arc<T>) {
+    /// Holds a session record. A merged session is moved ahead of the deletions of its parts, although those were
+    /// written first. A crash between them then leaves the session's records counted twice instead of lost.
+    pub(super) fn hold_session(&mut self, record: Record, attachment: &Arc<T>) {
         if record.value.is_none() {
-            return self.hold(record, with);
+            return self.hold(record, attachment);
         }
-        let session = self.open.copy(record, with);
+
+        let session = self.open.copy(record, attachment);
         let Batch { records, data, ordered, .. } = &mut self.open;
         let is_part = |held: &&Held| held.value.is_none() && held.changelog == session.changelog;
         let parts = records[*ordered..].iter().rev().take_while(is_part).count();
@@ -113,14 +118,14 @@ impl<T: ?Sized> HeldChangelogs<T> {
         *ordered = records.len();
     }
 
-    /// Ends a batch. All output that its records cause must have been sent.
+    /// Ends the open batch. All output that the batch's records cause must have been sent.
     pub(super) fn close_batch(&mut self) {
         if !self.open.records.is_empty() {
             self.closed.push_back(std::mem::take(&mut self.open));
         }
     }
 
-    /// Removes the oldest batch if all deliveries up to it have ended.
+    /// Removes the oldest batch, if the deliveries of all output that precedes it have ended.
     pub(super) fn release(&mut self) -> Option<impl Iterator<Item = (Record, Arc<T>)> + use<T>> {
         self.closed.pop_front_if(|batch| Arc::get_mut(&mut batch.outputs).is_some()).map(Batch::into_records)
     }

@@ -37,13 +37,14 @@ use crate::serdes::DefaultSerde;
 use crate::store::Layout;
 
 /// The timeout of a request to another instance.
-const PATIENCE: Duration = Duration::from_secs(10);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Queries a store and renders the result as JSON. Takes a key (`None` for all) and a range of window starts.
 pub(crate) type Show = Arc<dyn Fn(Instance, Option<String>, RangeInclusive<i64>) -> Shown + Send + Sync>;
 
 type Shown = Pin<Box<dyn Future<Output = Result<Vec<Value>>> + Send>>;
 
+/// Creates the query function for a store with these key and value types.
 pub(crate) fn show<K, V>(store: &str) -> Show
 where
     K: DefaultSerde + DeserializeOwned + Serialize + Send + Sync,
@@ -63,6 +64,7 @@ where
                 };
                 return Ok(entries.iter().map(|(key, value)| json!({"key": key, "value": value})).collect());
             }
+
             let store = instance.window_store::<K, V>(&store)?;
             let entry = |key: &K, start: i64, value: &V| json!({"key": key, "start": start, "value": value});
             Ok(match key {
@@ -103,8 +105,8 @@ pub(crate) async fn listen(options: &mut StreamsOptions) -> Result<Option<TcpLis
 pub(crate) async fn serve(listener: TcpListener, instance: Instance) {
     let mut stop = instance.shared.stop.subscribe();
     let router = Router::new()
-        .route("/stores/{store}", get(all))
-        .route("/stores/{store}/{key}", get(one))
+        .route("/stores/{store}", get(get_all))
+        .route("/stores/{store}/{key}", get(get_key))
         .with_state(instance);
 
     tokio::select! {
@@ -116,7 +118,7 @@ pub(crate) async fn serve(listener: TcpListener, instance: Instance) {
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
-struct Wanted {
+struct QueryParameters {
     #[serde(default)]
     from: i64,
     #[serde(default = "forever")]
@@ -130,37 +132,37 @@ fn forever() -> i64 {
 }
 
 /// An HTTP error response.
-struct Refusal(StatusCode, String);
+struct ErrorResponse(StatusCode, String);
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
         (self.0, Json(json!({"error": self.1}))).into_response()
     }
 }
 
-type Answer = Result<Json<Value>, Refusal>;
+type Answer = Result<Json<Value>, ErrorResponse>;
 
-async fn all(
+async fn get_all(
     State(instance): State<Instance>,
     Path(store): Path<String>,
-    Query(wanted): Query<Wanted>,
+    Query(parameters): Query<QueryParameters>,
 ) -> Answer {
-    find(&instance, &store, None, wanted).await.map(|found| Json(found.into()))
+    find(&instance, &store, None, parameters).await.map(|found| Json(found.into()))
 }
 
-async fn one(
+async fn get_key(
     State(instance): State<Instance>,
     Path((store, key)): Path<(String, String)>,
-    Query(wanted): Query<Wanted>,
+    Query(parameters): Query<QueryParameters>,
 ) -> Answer {
-    let mut found = find(&instance, &store, Some(&key), wanted).await?;
+    let mut found = find(&instance, &store, Some(&key), parameters).await?;
     let of_windows =
         instance.shared.topology.store(&store).map(|spec| matches!(spec.layout, Layout::Window { .. }));
-    if wanted.instance.is_some() || of_windows == Some(true) {
+    if parameters.instance.is_some() || of_windows == Some(true) {
         return Ok(Json(found.into()));
     }
-    let nothing = || Refusal(StatusCode::NOT_FOUND, format!("{store} has no {key}"));
-    found.pop().map(Json).ok_or_else(nothing)
+    let not_found = || ErrorResponse(StatusCode::NOT_FOUND, format!("{store} has no {key}"));
+    found.pop().map(Json).ok_or_else(not_found)
 }
 
 /// Queries the local stores, and then all other instances.
@@ -168,36 +170,43 @@ async fn find(
     instance: &Instance,
     store: &str,
     key: Option<&str>,
-    wanted: Wanted,
-) -> Result<Vec<Value>, Refusal> {
+    parameters: QueryParameters,
+) -> Result<Vec<Value>, ErrorResponse> {
     let shared = &instance.shared;
-    let unknown = || Refusal(StatusCode::NOT_FOUND, format!("there is no queryable store {store}"));
+    let unknown = || ErrorResponse(StatusCode::NOT_FOUND, format!("there is no queryable store {store}"));
     let show = shared.options.shown.get(store).ok_or_else(unknown)?;
     let failed = |error: Error| match error {
-        Error::Config(text) => Refusal(StatusCode::BAD_REQUEST, text),
-        error => Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        Error::Config(text) => ErrorResponse(StatusCode::BAD_REQUEST, text),
+        error => ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
+
     let has_windows =
         shared.topology.store(store).is_some_and(|spec| matches!(spec.layout, Layout::Window { .. }));
-    if !has_windows && (wanted.from, wanted.to) != (0, forever()) {
-        return Err(Refusal(
+    if !has_windows && (parameters.from, parameters.to) != (0, forever()) {
+        return Err(ErrorResponse(
             StatusCode::BAD_REQUEST,
             format!("{store} has no windows, so `from` and `to` do not apply"),
         ));
     }
-    let mut found =
-        show(instance.clone(), key.map(str::to_owned), wanted.from..=wanted.to).await.map_err(failed)?;
+
+    let mut found = show(instance.clone(), key.map(str::to_owned), parameters.from..=parameters.to)
+        .await
+        .map_err(failed)?;
     if key.is_some() && !found.is_empty() || shared.globals.contains_key(store) {
         return Ok(found);
     }
+
+    // During a rebalance, a key that was not found may be in a store that is not open yet.
     if shared.metrics.running_threads() < instance.threads.len() {
         let text = "a rebalance is in progress; retry shortly".to_owned();
-        return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, text));
+        return Err(ErrorResponse(StatusCode::SERVICE_UNAVAILABLE, text));
     }
-    if wanted.instance.is_some() {
+    if parameters.instance.is_some() {
         return Ok(found);
     }
-    let unavailable = |text: String| Refusal(StatusCode::SERVICE_UNAVAILABLE, text);
+
+    // Every other instance that hosts a partition of the store must answer, or the result would be incomplete.
+    let unavailable = |text: String| ErrorResponse(StatusCode::SERVICE_UNAVAILABLE, text);
     let mut others = BTreeSet::new();
     for owner in owners(shared, store).map_err(|error| unavailable(error.to_string()))? {
         let unreachable = || {
@@ -210,23 +219,27 @@ async fn find(
             others.insert(owner.server.clone().ok_or_else(unreachable)?);
         }
     }
+
     let key = key.map(|key| format!("/{}", escape(key))).unwrap_or_default();
-    let path = format!("/stores/{}{key}?instance=1&from={}&to={}", escape(store), wanted.from, wanted.to);
+    let path =
+        format!("/stores/{}{key}?instance=1&from={}&to={}", escape(store), parameters.from, parameters.to);
     for other in &others {
-        let answer = tokio::time::timeout(PATIENCE, ask(other, &path)).await;
-        let away = |why: String| {
-            Refusal(
+        let answer = tokio::time::timeout(FORWARD_TIMEOUT, query_instance(other, &path)).await;
+        let not_responding = |why: String| {
+            ErrorResponse(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("the instance at {other} is not responding: {why}"),
             )
         };
-        let answer = answer.map_err(|_| away(format!("not within {} s", PATIENCE.as_secs())))?;
-        found.extend(answer.map_err(|error| away(error.to_string()))?);
+        let answer =
+            answer.map_err(|_| not_responding(format!("not within {} s", FORWARD_TIMEOUT.as_secs())))?;
+        found.extend(answer.map_err(|error| not_responding(error.to_string()))?);
     }
     Ok(found)
 }
 
-async fn ask(server: &str, path: &str) -> Result<Vec<Value>, crate::error::BoxError> {
+/// Sends a query to another instance, and returns the entries that it found.
+async fn query_instance(server: &str, path: &str) -> Result<Vec<Value>, crate::error::BoxError> {
     let answer =
         http_server::client().get(format!("http://{server}{path}")).send().await.map_err(describe)?;
     let status = answer.status();

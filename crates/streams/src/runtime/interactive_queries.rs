@@ -19,23 +19,23 @@ use crate::store::engine::Order;
 use crate::store::{Layout, StateStore};
 
 /// A query to run on each open store with this name.
-pub(crate) struct Question {
+pub(crate) struct StoreQuery {
     pub(crate) store: String,
     pub(crate) ask: Ask,
 }
 
 type Ask = Box<dyn FnOnce(Vec<&mut StateStore>) + Send>;
 
-pub(crate) type Questions = mpsc::UnboundedReceiver<Question>;
+pub(crate) type QueryReceiver = mpsc::UnboundedReceiver<StoreQuery>;
 
 /// The query channel of one stream thread.
-pub(crate) type Queries = mpsc::UnboundedSender<Question>;
+pub(crate) type QuerySender = mpsc::UnboundedSender<StoreQuery>;
 
 /// A handle for querying this instance.
 #[derive(Clone)]
 pub(crate) struct Instance {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) threads: Vec<Queries>,
+    pub(crate) threads: Vec<QuerySender>,
 }
 
 /// This instance's partitions of a store, read-only. They change with each rebalance.
@@ -49,6 +49,7 @@ struct Local<'a, K, V> {
 }
 
 impl<K, V> Local<'_, K, V> {
+    /// Returns a copy that does not borrow the application.
     fn detached(&self) -> Local<'static, K, V> {
         let (instance, name, topic) = (self.instance.clone(), self.name.clone(), self.topic.clone());
         Local {
@@ -84,14 +85,14 @@ impl<K: DefaultSerde, V: DefaultSerde> Local<'_, K, V> {
     fn owner(&self, key: &K) -> Result<Owner> {
         let (mut owners, bytes) = (owners(&self.instance.shared, &self.name)?, self.key(key)?);
         let routing = self.keys.routing_key(key).map_err(|error| self.failed(error))?;
-        let by = routing.as_deref().unwrap_or_else(|| self.keys.partitioned_by(&bytes));
-        Ok(owners.swap_remove(client::producer::partition_of_key(by, owners.len()).0 as usize))
+        let partition_key = routing.as_deref().unwrap_or_else(|| self.keys.partitioned_by(&bytes));
+        Ok(owners.swap_remove(client::producer::partition_of_key(partition_key, owners.len()).0 as usize))
     }
 
     /// Runs the query on each task's store, or on the global store.
     async fn ask<P: Send + 'static>(
         &self,
-        look: impl Fn(&mut StateStore) -> Result<Entries<P>, BoxError> + Clone + Send + 'static,
+        read_store: impl Fn(&mut StateStore) -> Result<Entries<P>, BoxError> + Clone + Send + 'static,
     ) -> Result<Entries<P>> {
         let stopped = || Error::Config("the application has stopped".to_owned());
         let mut all = Entries::new();
@@ -100,20 +101,23 @@ impl<K: DefaultSerde, V: DefaultSerde> Local<'_, K, V> {
             if *self.instance.shared.stop.borrow() {
                 return Err(stopped());
             }
-            return look(&mut global).map_err(|error| self.failed(error));
+            return read_store(&mut global).map_err(|error| self.failed(error));
         }
+
+        // The query is sent to all threads before any answer is awaited, so that the threads work concurrently.
         let mut answers = Vec::new();
         for thread in &self.instance.threads {
             let (answer, answered) = oneshot::channel();
-            let look = look.clone();
+            let read_store = read_store.clone();
             let ask = move |stores: Vec<&mut StateStore>| {
-                let found: Result<Vec<Entries<P>>, BoxError> = stores.into_iter().map(look).collect();
+                let found: Result<Vec<Entries<P>>, BoxError> = stores.into_iter().map(read_store).collect();
                 let _ = answer.send(found);
             };
-            let question = Question { store: self.name.clone(), ask: Box::new(ask) };
-            thread.send(question).map_err(|_| stopped())?;
+            let query = StoreQuery { store: self.name.clone(), ask: Box::new(ask) };
+            thread.send(query).map_err(|_| stopped())?;
             answers.push(answered);
         }
+
         for answered in answers {
             let found = answered.await.map_err(|_| stopped())?;
             all.extend(found.map_err(|error| self.failed(error))?.into_iter().flatten());
@@ -126,14 +130,15 @@ impl Instance {
     fn local<K: DefaultSerde, V: DefaultSerde>(
         &self,
         name: &str,
-        fits: impl Fn(&Layout) -> bool,
+        is_expected_layout: impl Fn(&Layout) -> bool,
     ) -> Result<Local<'_, K, V>> {
         let topology = &self.shared.topology;
         match topology.store(name) {
-            Some(spec) if fits(&spec.layout) => {}
+            Some(spec) if is_expected_layout(&spec.layout) => {}
             Some(_) => return Err(Error::Topology(format!("state store {name} is of another kind"))),
             None => return Err(Error::Topology(format!("there is no state store {name}"))),
         }
+
         let topic = topology.changelog_name(self.shared.application_id(), name);
         let (keys, values) = (K::default_serde(), V::default_serde());
         Ok(Local {
@@ -150,8 +155,9 @@ impl Instance {
         &self,
         name: &str,
     ) -> Result<ReadOnlyKeyValueStore<'_, K, V>> {
-        let fits = |layout: &Layout| matches!(layout, Layout::KeyValue | Layout::Versioned { .. });
-        self.local(name, fits).map(ReadOnlyKeyValueStore)
+        let is_expected_layout =
+            |layout: &Layout| matches!(layout, Layout::KeyValue | Layout::Versioned { .. });
+        self.local(name, is_expected_layout).map(ReadOnlyKeyValueStore)
     }
 
     pub(crate) fn window_store<K: DefaultSerde, V: DefaultSerde>(
@@ -263,8 +269,8 @@ impl<K: DefaultSerde, V: DefaultSerde> ReadOnlyKeyValueStore<'_, K, V> {
         found.await?.pop().map(|((), value)| self.0.read_value(&value)).transpose()
     }
 
-    /// Returns all local entries, ordered by serialized key within each partition. Versioned stores do not
-    /// support this.
+    /// Returns all local entries, ordered by serialized key within each partition. Versioned stores do not support
+    /// this query.
     ///
     /// # Errors
     /// Those of [`ReadOnlyKeyValueStore::get`].

@@ -3,15 +3,15 @@
 use super::Shared;
 use crate::error::{Error, Result};
 
-/// The instance that hosts a partition of a store. It changes with a rebalance.
+/// The instance that hosts a partition of a store. The owner can change with each rebalance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Owner {
     /// The partition. A global store has only partition 0, which is always local.
     pub partition: i32,
-    /// Whether it is this instance.
+    /// Whether the owner is this instance.
     pub is_local: bool,
-    /// Its `application.server` address, if it has one.
+    /// The owner's `application.server` address, if it has one.
     pub server: Option<String>,
 }
 
@@ -20,6 +20,7 @@ pub(super) fn owners(shared: &Shared, store: &str) -> Result<Vec<Owner>> {
     if shared.globals.contains_key(store) {
         return Ok(vec![Owner { partition: 0, is_local: true, server: shared.options.server.clone() }]);
     }
+
     let (layout, hosts) = (shared.layout.borrow().clone(), shared.hosts.lock());
     let tasks = layout.tasks.iter().filter(|(_, task)| task.stores.iter().any(|spec| spec.name == store));
     let owner = |id: &crate::task::TaskId| {
@@ -30,6 +31,7 @@ pub(super) fn owners(shared: &Shared, store: &str) -> Result<Vec<Owner>> {
             server: host.server.clone(),
         })
     };
+
     let owners: Option<Vec<_>> = tasks.map(|(id, _)| owner(id)).collect();
     let unknown = || Error::store(store, "its partitions are not assigned yet; retry shortly");
     owners.filter(|owners| !owners.is_empty()).ok_or_else(unknown)

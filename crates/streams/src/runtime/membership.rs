@@ -1,7 +1,7 @@
 //! Group membership and task assignment of the stream threads.
 //!
 //! Members use the classic consumer group protocol, so group tools show their partitions. The user data is
-//! JSON: [`Info`] in the subscription and [`Share`] in the assignment. The protocol name is specific to this
+//! JSON: [`Info`] in the subscription and [`Assignment`] in the assignment. The protocol name is specific to this
 //! library, so other applications cannot join by mistake.
 //!
 //! Invariant: heartbeats continue during processing, until the thread has not polled for
@@ -27,7 +27,7 @@ use wire::output::Output;
 use wire::reader::Reader;
 
 use super::Shared;
-use super::assignor::{Info, Share, assign, assign_colocated, hosts};
+use super::assignor::{Assignment, Info, assign, assign_colocated, hosts};
 use super::task_and_topic_layout::Layout;
 use super::topic_watch;
 use crate::error::{Error, Result};
@@ -39,14 +39,14 @@ const PROTOCOL: &str = "ottla-streams";
 const VERSION: i16 = 1;
 
 /// How long to wait for members with another protocol to expire. Exceeds their default session timeout.
-const STRANGERS_GO_WITHIN: Duration = Duration::from_secs(60);
+const OTHER_PROTOCOL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often a join that keeps failing is logged.
 const SLOW_JOIN: Duration = Duration::from_secs(10);
 
 /// A member's state in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum MemberState {
     Member = 0,
     /// The group is rebalancing.
     Rebalancing = 1,
@@ -57,36 +57,37 @@ pub(crate) enum Standing {
 /// What a thread shares with its heartbeats.
 struct Liveness {
     member: Mutex<GroupMember>,
-    standing: AtomicU8,
+    member_state: AtomicU8,
     polled: base::sync::Mutex<Instant>,
 }
 
 impl Liveness {
-    fn standing(&self) -> Standing {
-        match self.standing.load(Ordering::Relaxed) {
-            0 => Standing::Member,
-            1 => Standing::Rebalancing,
-            _ => Standing::Lost,
+    fn member_state(&self) -> MemberState {
+        match self.member_state.load(Ordering::Relaxed) {
+            0 => MemberState::Member,
+            1 => MemberState::Rebalancing,
+            _ => MemberState::Lost,
         }
     }
 
-    /// Only a join improves the standing.
-    fn degrade(&self, standing: Standing) {
-        self.standing.fetch_max(standing as u8, Ordering::Relaxed);
+    /// Lowers the member state, unless it is already worse. Only a join improves the state.
+    fn degrade(&self, member_state: MemberState) {
+        self.member_state.fetch_max(member_state as u8, Ordering::Relaxed);
     }
 
-    /// Returns whether an error means a rebalance or fencing, and updates the standing if so.
-    fn is_over(&self, error: &client::Error) -> bool {
+    /// Returns whether an error means a rebalance or fencing, and updates the member state if so.
+    fn note_rebalance_error(&self, error: &client::Error) -> bool {
         self.degrade(match error.code() {
             // The rebalance is waiting for this member, which commits before it rejoins.
-            Some(ErrorCode::REBALANCE_IN_PROGRESS) => Standing::Rebalancing,
-            Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => Standing::Lost,
+            Some(ErrorCode::REBALANCE_IN_PROGRESS) => MemberState::Rebalancing,
+            Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => MemberState::Lost,
             _ => return false,
         });
         true
     }
 }
 
+/// A stream thread's membership in the application's group, with the background task that sends its heartbeats.
 pub(crate) struct Membership {
     liveness: Arc<Liveness>,
     heartbeats: AbortHandle,
@@ -109,34 +110,36 @@ impl Membership {
             session_timeout: shared.options.session_timeout,
             rebalance_timeout: poll_interval,
         };
+
         let instance_id = shared.options.instance_id.as_ref().map(|id| format!("{id}-{thread}"));
         let liveness = Arc::new(Liveness {
             member: Mutex::new(GroupMember::new(cluster, options).with_instance_id(instance_id)),
-            standing: AtomicU8::new(Standing::Rebalancing as u8),
+            member_state: AtomicU8::new(MemberState::Rebalancing as u8),
             polled: base::sync::Mutex::new(Instant::now()),
         });
         let heartbeats =
-            tokio::spawn(beat(shared.clone(), thread, liveness.clone(), poll_interval)).abort_handle();
+            tokio::spawn(send_heartbeats(shared.clone(), thread, liveness.clone(), poll_interval))
+                .abort_handle();
         Ok(Self { liveness, heartbeats, commit_timeout })
     }
 
-    pub(crate) fn standing(&self) -> Standing {
-        self.liveness.standing()
+    pub(crate) fn member_state(&self) -> MemberState {
+        self.liveness.member_state()
     }
 
     /// Requests a rebalance in the next iteration of the thread's loop.
     pub(crate) fn rejoin(&self) {
-        self.liveness.degrade(Standing::Rebalancing);
+        self.liveness.degrade(MemberState::Rebalancing);
     }
 
     /// Records a poll, which resets the `max.poll.interval.ms` timer.
-    pub(crate) fn came_back(&self) {
+    pub(crate) fn record_poll(&self) {
         *self.liveness.polled.lock() = Instant::now();
     }
 
     /// Joins the group and returns this thread's assignment. The group leader computes the assignment and
     /// creates missing internal topics.
-    pub(crate) async fn join(&self, shared: &Shared, info: &Info) -> Result<(Share, Arc<Layout>)> {
+    pub(crate) async fn join(&self, shared: &Shared, info: &Info) -> Result<(Assignment, Arc<Layout>)> {
         let mut member = self.liveness.member.lock().await;
         let (began, mut warn_after) = (Instant::now(), SLOW_JOIN);
         let mut may_inherit = shared.options.instance_id.is_some() && member.id().is_empty();
@@ -144,20 +147,22 @@ impl Membership {
             match self.join_once(&mut member, shared, info).await {
                 // A static member inherits its previous assignment, which may be for another topology.
                 // Leaving and rejoining forces a rebalance.
-                Ok((share, layout)) if may_inherit && !fits(&share, &layout, info) => {
+                Ok((share, layout)) if may_inherit && !is_assignment_current(&share, &layout, info) => {
                     may_inherit = false;
                     member.leave().await?;
                 }
                 Ok(joined) => {
-                    self.liveness.standing.store(Standing::Member as u8, Ordering::Relaxed);
-                    self.came_back();
+                    self.liveness.member_state.store(MemberState::Member as u8, Ordering::Relaxed);
+                    self.record_poll();
                     return Ok(joined);
                 }
                 Err(Error::Client(error)) => match error.code() {
                     Some(ErrorCode::REBALANCE_IN_PROGRESS) => {}
                     Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => member.forget(),
                     // Kafka Streams sends no LeaveGroup, so its members remain until their sessions expire.
-                    Some(ErrorCode::INCONSISTENT_GROUP_PROTOCOL) if began.elapsed() < STRANGERS_GO_WITHIN => {
+                    Some(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)
+                        if began.elapsed() < OTHER_PROTOCOL_TIMEOUT =>
+                    {
                         tracing::warn!(
                             group = shared.application_id(),
                             "the group has members with another protocol"
@@ -178,12 +183,13 @@ impl Membership {
         }
     }
 
+    /// Makes one round of JoinGroup and SyncGroup.
     async fn join_once(
         &self,
         member: &mut GroupMember,
         shared: &Shared,
         info: &Info,
-    ) -> Result<(Share, Arc<Layout>)> {
+    ) -> Result<(Assignment, Arc<Layout>)> {
         let subscription = ConsumerProtocolSubscription {
             topics: shared.sources.clone(),
             user_data: Some(json(info)),
@@ -191,7 +197,8 @@ impl Membership {
         };
         let joined = member.join(&[(PROTOCOL, encode(&subscription)?)]).await?;
         let layout = topic_watch::refresh(shared).await?;
-        let mut decided = Vec::new();
+
+        let mut assignments = Vec::new();
         if joined.leader == member.id() {
             let mut members = BTreeMap::new();
             for (id, metadata) in joined.members {
@@ -199,19 +206,20 @@ impl Membership {
                 members.insert(id, read(subscription.user_data.as_ref()));
             }
             for (id, share) in assign_tasks(shared, &members, &layout) {
-                let share = Share { tasks: layout.tasks.len(), ..share };
-                decided.push((id, encode(&assignment_of(&share, &layout))?));
+                let share = Assignment { tasks: layout.tasks.len(), ..share };
+                assignments.push((id, encode(&assignment_of(&share, &layout))?));
             }
         }
-        let assigned = member.sync(decided).await?;
+
+        let assigned = member.sync(assignments).await?;
         if assigned.is_empty() {
-            return Ok((Share::default(), layout));
+            return Ok((Assignment::default(), layout));
         }
         let assignment: ConsumerProtocolAssignment = decode(assigned)?;
         Ok((read(assignment.user_data.as_ref()), layout))
     }
 
-    /// Commits offsets as a group member. If a rebalance rejects the commit, [`Standing`] is updated.
+    /// Commits offsets as a group member. If a rebalance rejects the commit, [`MemberState`] is updated.
     pub(crate) async fn commit(
         &self,
         offsets: &HashMap<TopicPartition, OffsetAndMetadata>,
@@ -221,7 +229,7 @@ impl Membership {
         loop {
             let committed = member.commit_offsets(offsets).await;
             let Err(error) = committed else { return Ok(()) };
-            if !self.is_over(&error) && error.retriable() && Instant::now() < deadline {
+            if !self.note_rebalance_error(&error) && error.retriable() && Instant::now() < deadline {
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -234,9 +242,9 @@ impl Membership {
         self.liveness.member.lock().await.metadata()
     }
 
-    /// Returns whether a commit failed because of a rebalance or fencing, and updates [`Standing`] if so.
-    pub(crate) fn is_over(&self, error: &client::Error) -> bool {
-        self.liveness.is_over(error)
+    /// Returns whether a commit failed because of a rebalance or fencing, and updates [`MemberState`] if so.
+    pub(crate) fn note_rebalance_error(&self, error: &client::Error) -> bool {
+        self.liveness.note_rebalance_error(error)
     }
 
     pub(crate) async fn leave(&self) {
@@ -248,42 +256,50 @@ impl Membership {
 }
 
 /// Sends heartbeats, also while the thread finishes its record for a rebalance. Leaves the group if the thread is stuck.
-async fn beat(shared: Arc<Shared>, thread: usize, liveness: Arc<Liveness>, poll_interval: Duration) {
+async fn send_heartbeats(
+    shared: Arc<Shared>,
+    thread: usize,
+    liveness: Arc<Liveness>,
+    poll_interval: Duration,
+) {
     loop {
-        tokio::time::sleep(shared.options.beats_every()).await;
+        tokio::time::sleep(shared.options.effective_heartbeat_interval()).await;
         let mut member = liveness.member.lock().await;
-        if liveness.standing() == Standing::Lost || member.id().is_empty() {
+        if liveness.member_state() == MemberState::Lost || member.id().is_empty() {
             continue;
         }
+
         if liveness.polled.lock().elapsed() > poll_interval {
             tracing::error!(
                 application = shared.application_id(),
                 thread,
                 "the thread gives up its tasks: one record has taken longer than max.poll.interval.ms"
             );
-            liveness.degrade(Standing::Lost);
-            shared.metrics.thread_runs(thread, false);
+            liveness.degrade(MemberState::Lost);
+            shared.metrics.set_thread_running(thread, false);
             if let Err(error) = member.leave().await {
                 tracing::debug!(%error, "leaving the group");
             }
         } else if let Err(error) = member.heartbeat().await
-            && !liveness.is_over(&error)
+            && !liveness.note_rebalance_error(&error)
             && error.code() == Some(ErrorCode::FENCED_INSTANCE_ID)
         {
-            // Joining again reports it.
-            liveness.degrade(Standing::Lost);
+            // Another member has taken this member's instance id. The next join reports that error.
+            liveness.degrade(MemberState::Lost);
         }
     }
 }
 
+/// Computes the assignment as the group leader, and warns if the tasks cannot keep event-time order.
 fn assign_tasks(
     shared: &Shared,
     members: &BTreeMap<String, Info>,
     layout: &Layout,
-) -> BTreeMap<String, Share> {
+) -> BTreeMap<String, Assignment> {
     let options = &shared.options;
     let tasks: BTreeSet<TaskId> = layout.tasks.keys().copied().collect();
     let stateful = tasks.iter().copied().filter(|id| !layout.tasks[id].stores.is_empty()).collect();
+
     let stages = super::event_time_order::plan(&layout.subtopologies, options.output_order);
     for topic in super::event_time_order::unordered_topics(&layout.subtopologies, &stages) {
         tracing::warn!(
@@ -291,6 +307,7 @@ fn assign_tasks(
             "several streams write {topic}, so a backlog reaches a window or a join out of order: `merge` them before `to`"
         );
     }
+
     let mut ordered = tasks.clone();
     ordered.retain(|id| {
         stages.iter().any(|stage| stage.subtopology == id.subtopology && stage.needs_one_thread)
@@ -299,6 +316,7 @@ fn assign_tasks(
         true => assign_colocated(members, &tasks, &stateful, options.standbys, &ordered),
         false => assign(members, &tasks, &stateful, options.standbys),
     };
+
     let hosts = hosts(members, &shares, &stateful);
     shares.values_mut().for_each(|share| share.hosts.clone_from(&hosts));
     if !shares.values().any(|share| ordered.is_subset(&share.active)) {
@@ -311,13 +329,14 @@ fn assign_tasks(
 }
 
 /// Returns whether an assignment matches the current tasks and this member's address.
-fn fits(share: &Share, layout: &Layout, info: &Info) -> bool {
+fn is_assignment_current(share: &Assignment, layout: &Layout, info: &Info) -> bool {
     share.tasks == layout.tasks.len()
         && share.active.iter().chain(&share.standby).all(|task| layout.tasks.contains_key(task))
         && info.server.as_ref().is_none_or(|server| share.servers.contains(server))
 }
 
-fn assignment_of(share: &Share, layout: &Layout) -> ConsumerProtocolAssignment {
+/// Returns an assignment in the consumer protocol's format, so that group tools show the tasks' input partitions.
+fn assignment_of(share: &Assignment, layout: &Layout) -> ConsumerProtocolAssignment {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for input in share.active.iter().flat_map(|task| &layout.tasks[task].inputs) {
         topics.entry(&input.topic).or_default().push(input.partition.0);

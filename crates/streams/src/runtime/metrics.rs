@@ -51,8 +51,8 @@ impl Metrics {
         }
     }
 
-    /// Records that the thread with this number, from 1, started or stopped processing.
-    pub(crate) fn thread_runs(&self, number: usize, runs: bool) {
+    /// Records that a thread started or stopped processing. Threads are numbered from 1.
+    pub(crate) fn set_thread_running(&self, number: usize, runs: bool) {
         self.running[number - 1].store(runs, Ordering::Relaxed);
     }
 

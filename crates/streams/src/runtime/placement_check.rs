@@ -1,8 +1,8 @@
-//! Notices input keys that are not in the partition of Kafka's default partitioner. Pure.
+//! Notices input keys that are not in the partition of Kafka's default partitioner. This module does no I/O.
 //!
-//! A store sees only the keys of its own partition. Any partitioner will do if all producers of the joined topics share it, which
-//! shows in the keys that they have in common. Repartition topics always use the default one, so a join with them misses every
-//! other key.
+//! A store sees only the keys of its own partition. Any partitioner will do if all producers of the joined topics
+//! share it, which shows in the keys that the topics have in common. Repartition topics always use the default
+//! partitioner, so a join with a repartition topic misses every key that was placed otherwise.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -15,9 +15,9 @@ use crate::topology::Topology;
 /// How state depends on the placement of a topic's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Reliance {
-    /// Its producers, and those of the topics that it is joined with, must agree.
+    /// The topic's producers, and those of the topics that it is joined with, must use the same partitioner.
     Consistent { joined_with: BTreeSet<String> },
-    /// It is joined with a repartition topic.
+    /// The topic is joined with a repartition topic, so its producers must use the default partitioner.
     DefaultPartitioner,
 }
 
@@ -30,14 +30,14 @@ pub(super) struct JoinedKeys(BTreeMap<String, Sample>);
 
 #[derive(Debug, Default)]
 struct Sample {
-    /// By the hash of the key.
+    /// The partition of each sampled key, by the key's hash.
     partitions: HashMap<[u8; 16], i32>,
     has_misplaced_key: bool,
 }
 
 impl JoinedKeys {
-    /// Notes keys of one partition. If one of them is in another partition of a joined topic, and only one of the two topics has
-    /// misplaced keys, returns that topic's partition.
+    /// Samples the keys of one partition. Returns a partition of a joined topic if that partition has another number
+    /// and holds one of the keys, and only one of the two topics has misplaced keys.
     pub(super) fn observe<'a>(
         &mut self,
         input: &TopicPartition,
@@ -50,6 +50,7 @@ impl JoinedKeys {
         sample.has_misplaced_key |= has_misplaced_key;
         let room = SAMPLE_KEYS_MAX - sample.partitions.len();
         sample.partitions.extend(keys.clone().take(room).map(|key| (hash128(key), partition)));
+
         let is_misplaced = sample.has_misplaced_key;
         joined_with.iter().find_map(|topic| {
             let other = self.0.get(topic).filter(|other| other.has_misplaced_key != is_misplaced)?;
@@ -78,6 +79,7 @@ pub(super) fn relied_on(
         let external = partners.filter(|other| *other != topic && !layout.is_repartition_topic(other));
         Reliance::Consistent { joined_with: external.cloned().collect() }
     };
+
     let groups = layout.subtopologies.iter().filter(|group| !group.is_global);
     groups
         .flat_map(|group| group.store_sources.values().flatten())

@@ -17,7 +17,7 @@ pub(crate) struct Process {
     file: Mutex<Option<FileLock>>,
 }
 
-/// The same file as Kafka Streams': `{"processId":"…"}`.
+/// The name of the file with the process id. Kafka Streams uses the same name and format: `{"processId":"…"}`.
 const FILE: &str = "kafka-streams-process-metadata";
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -30,7 +30,7 @@ impl Process {
     /// Loads the id from the state directory. Uses a temporary id if another process holds the lock or the
     /// directory is not writable.
     pub(crate) fn of(folder: &Path) -> Self {
-        match kept(folder) {
+        match load_or_create_id(folder) {
             Ok((id, file)) => Self { id, shares_directory: false, file: Mutex::new(Some(file)) },
             Err(error) => {
                 tracing::debug!(folder = %folder.display(), %error, "the process has a new id");
@@ -57,7 +57,8 @@ impl Process {
     }
 }
 
-fn kept(folder: &Path) -> std::io::Result<(String, FileLock)> {
+/// Locks the state directory and reads its process id. Writes a new id if the file has no valid one.
+fn load_or_create_id(folder: &Path) -> std::io::Result<(String, FileLock)> {
     let lock = Process::lock(folder)?;
     let mut file = lock.file();
     let mut text = String::new();
@@ -66,6 +67,7 @@ fn kept(folder: &Path) -> std::io::Result<(String, FileLock)> {
     if !known.process_id.is_empty() {
         return Ok((known.process_id, lock));
     }
+
     let new = Metadata { process_id: random_id() };
     file.set_len(0)?;
     file.rewind()?;

@@ -25,6 +25,7 @@ use crate::error_handler::{Errors, Failed, OnError, Stage};
 use crate::task::{PartitionCount, TaskId};
 use crate::topic_limits::TopicLimits;
 
+/// A stream thread's producer, with the errors of its deliveries.
 pub(super) struct Output {
     writer: Writer,
     /// The first delivery error.
@@ -55,15 +56,15 @@ impl<F: Fn(&RecordMetadata) + Send + Sync> BatchObserver for Reporter<F> {
     }
 }
 
-/// Up to [`COPIES_MAX`] records. The callback of each holds a reference.
+/// Copies of up to [`COPIES_MAX`] sent records. The delivery callback of each of these records holds a reference.
 type Copies = Arc<Mutex<Vec<(TaskId, Record)>>>;
 
 const COPIES_MAX: usize = 64;
 
 #[expect(clippy::large_enum_variant, reason = "a thread has one")]
 enum Writer {
-    AtOnce(Producer),
-    InTransactions {
+    Plain(Producer),
+    Transactional {
         producer: TransactionalProducer,
         /// Kept to recreate the producer after its transaction timed out.
         options: client::Secured<ProducerOptions>,
@@ -72,7 +73,7 @@ enum Writer {
 }
 
 /// Unwraps the client error from a transaction error.
-fn plain(error: TransactionError) -> Error {
+fn client_error(error: TransactionError) -> Error {
     let (TransactionError::Retriable(error)
     | TransactionError::Abortable(error)
     | TransactionError::Fatal(error)) = error;
@@ -84,11 +85,11 @@ impl Output {
     pub(super) async fn open(shared: &Shared, number: usize) -> Result<Self> {
         let options = shared.options.producer()?;
         let writer = match shared.options.guarantee {
-            Guarantee::AtLeastOnce => Writer::AtOnce(options.build().await?),
+            Guarantee::AtLeastOnce => Writer::Plain(options.build().await?),
             Guarantee::ExactlyOnce => {
                 let id = format!("{}-{}-{number}", shared.application_id(), shared.process.id);
-                let producer = options.clone().transactional(&id).await.map_err(plain)?;
-                Writer::InTransactions { producer, options, id }
+                let producer = options.clone().transactional(&id).await.map_err(client_error)?;
+                Writer::Transactional { producer, options, id }
             }
         };
         Ok(Self {
@@ -105,12 +106,13 @@ impl Output {
     fn keep_copy(&mut self, task: TaskId, record: &Record) -> (Copies, usize) {
         let is_full = |copies: &Copies| copies.lock().len() == COPIES_MAX;
         if self.in_flight.back().is_none_or(is_full) {
-            // Two for each new one, so that the allocator can reuse what is freed.
+            // Up to two finished chunks are freed for each new chunk, so that the allocator can reuse what is freed.
             for _ in 0..2 {
                 self.in_flight.pop_front_if(|copies| Arc::strong_count(copies) == 1);
             }
             self.in_flight.push_back(Arc::new(Mutex::new(Vec::with_capacity(COPIES_MAX))));
         }
+
         let copies = self.in_flight[self.in_flight.len() - 1].clone();
         let mut records = copies.lock();
         records.push((task, record.clone()));
@@ -119,11 +121,11 @@ impl Output {
         (copies, index)
     }
 
-    /// The cluster, with the metadata of the topics that are written.
+    /// Returns the producer's cluster, which has the metadata of the topics that are written.
     fn cluster(&self) -> &Cluster {
         match &self.writer {
-            Writer::AtOnce(producer) => producer.cluster(),
-            Writer::InTransactions { producer, .. } => producer.cluster(),
+            Writer::Plain(producer) => producer.cluster(),
+            Writer::Transactional { producer, .. } => producer.cluster(),
         }
     }
 
@@ -134,6 +136,7 @@ impl Output {
             if let Some(topic) = cluster.metadata().topics.get(name).filter(|topic| topic.error.is_none()) {
                 return Ok(topic.partitions.len() as i32);
             }
+
             let (sender, receiver) = std::sync::mpsc::channel();
             let (cluster, name) = (cluster.clone(), name.to_owned());
             let deadline = tokio::time::Instant::now() + cluster.options().api_timeout;
@@ -156,6 +159,7 @@ impl Output {
                 headers: &record.headers,
                 error: &error,
             };
+
             let decision = self.errors.decide(&failed);
             if let Some(letter) = self.errors.dead_letter(&failed) {
                 self.send_dead_letter(letter).await?;
@@ -165,24 +169,25 @@ impl Output {
             }
             tracing::warn!(topic = &*record.topic, %error, "skipping a record that the broker rejected");
         }
+
         let undelivered = self.undelivered.lock().take();
         undelivered.map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Waits for records in flight outside a transaction.
     pub(super) async fn flush(&self) {
-        if let Writer::AtOnce(producer) = &self.writer {
+        if let Writer::Plain(producer) = &self.writer {
             producer.flush().await;
         }
     }
 
-    /// Returns an observer for any number of records. It is dropped when their deliveries have ended.
+    /// Returns an observer for any number of records. The observer is dropped when their deliveries have ended.
     pub(super) fn observer(&self, delivered: impl Fn(&RecordMetadata) + Send + Sync + 'static) -> Observer {
         Arc::new(Reporter { undelivered: self.undelivered.clone(), delivered })
     }
 
-    /// Sends a record. `result_of` is set for records that the error handler may skip, which those of internal topics and dead letters
-    /// are not.
+    /// Sends a record. `result_of` names the record's task if the error handler may skip the record. Records of
+    /// internal topics and dead letters may not be skipped.
     pub(super) async fn send(
         &mut self,
         record: Record,
@@ -195,40 +200,46 @@ impl Output {
             return self.send_skippable(record, task, observer).await;
         }
         match &mut self.writer {
-            Writer::AtOnce(producer) => Ok(producer.send_observed(record, observer).await?),
-            Writer::InTransactions { producer, .. } => {
-                open_transaction(producer).await?.send_observed(record, observer).await.map_err(plain)
+            Writer::Plain(producer) => Ok(producer.send_observed(record, observer).await?),
+            Writer::Transactional { producer, .. } => {
+                open_transaction(producer).await?.send_observed(record, observer).await.map_err(client_error)
             }
         }
     }
 
-    /// A transaction can only skip invalid records, so it keeps copies only where it must expect them.
+    /// Returns whether the error handler could skip a rejection of this record, which then needs a copy. In a
+    /// transaction only invalid records can be skipped, so copies are kept only for topics with schema validation.
     fn may_skip(&self, record: &Record) -> bool {
         let is_validated =
             || self.topic_limits.get(&*record.topic).is_some_and(|limits| limits.has_schema_validation);
-        self.errors.handler.is_some() && (!self.is_all_or_nothing() || is_validated())
+        self.errors.handler.is_some() && (!self.is_exactly_once() || is_validated())
     }
 
+    /// Sends a record and keeps a copy, which goes to the error handler if the broker rejects the record.
     async fn send_skippable(&mut self, record: Record, task: TaskId, observer: Observer) -> Result<()> {
         let (copies, index) = self.keep_copy(task, &record);
         let rejected = self.rejected.clone();
-        let is_transactional = self.is_all_or_nothing();
-        // The producer splits a batch for these errors, so they are known to be the record's own.
-        let is_own = move |code| {
+        let is_transactional = self.is_exactly_once();
+
+        // The producer splits a batch on these errors, so they are known to be caused by this record.
+        let is_record_error = move |code| {
             code == ErrorCode::INVALID_RECORD || (code == ErrorCode::MESSAGE_TOO_LARGE && !is_transactional)
         };
-        let told = move |result: client::error::Result<RecordMetadata>| match result {
-            Err(error) if error.code().is_some_and(is_own) => {
+        let on_delivery_result = move |result: client::error::Result<RecordMetadata>| match result {
+            Err(error) if error.code().is_some_and(is_record_error) => {
                 let (task, record) = copies.lock()[index].clone();
                 rejected.lock().push((task, record, error));
             }
             result => observer.on_delivery(result),
         };
+
         match &mut self.writer {
-            Writer::AtOnce(producer) => Ok(producer.send_then(record, told).await?),
-            Writer::InTransactions { producer, .. } => {
-                open_transaction(producer).await?.send_skippable(record, told).await.map_err(plain)
-            }
+            Writer::Plain(producer) => Ok(producer.send_then(record, on_delivery_result).await?),
+            Writer::Transactional { producer, .. } => open_transaction(producer)
+                .await?
+                .send_skippable(record, on_delivery_result)
+                .await
+                .map_err(client_error),
         }
     }
 
@@ -244,15 +255,16 @@ impl Output {
         membership: &Membership,
     ) -> Result<bool> {
         if !self.in_flight.is_empty()
-            && let Writer::InTransactions { producer, .. } = &mut self.writer
+            && let Writer::Transactional { producer, .. } = &mut self.writer
         {
             // The error handler decides on invalid records while the transaction can still be aborted.
             open_transaction(producer).await?.flush().await;
             self.check_deliveries().await?;
             self.in_flight.clear();
         }
+
         let committed = match &mut self.writer {
-            Writer::AtOnce(_) => {
+            Writer::Plain(_) => {
                 // The second pass covers dead letters that the first one sent.
                 for _ in 0..2 {
                     self.flush().await;
@@ -265,31 +277,32 @@ impl Output {
                     membership.commit(offsets).await.map_err(Error::from)
                 }
             }
-            Writer::InTransactions { producer, .. } => {
-                let ended = end(producer, offsets, membership).await;
+            Writer::Transactional { producer, .. } => {
+                let ended = commit_transaction(producer, offsets, membership).await;
                 // Prefer the delivery error: it is the cause of the failed commit.
                 match self.undelivered.lock().take() {
                     Some(error) if ended.is_err() => return Err(error.into()),
-                    _ => ended.map_err(plain),
+                    _ => ended.map_err(client_error),
                 }
             }
         };
+
         match committed {
             Ok(()) => Ok(true),
-            Err(Error::Client(error)) if membership.is_over(&error) => Ok(false),
+            Err(Error::Client(error)) if membership.note_rebalance_error(&error) => Ok(false),
             Err(error) => Err(error),
         }
     }
 
     /// Returns whether a failed commit aborts all work since the last one, so that tasks must restart from
     /// there.
-    pub(super) fn is_all_or_nothing(&self) -> bool {
-        matches!(self.writer, Writer::InTransactions { .. })
+    pub(super) fn is_exactly_once(&self) -> bool {
+        matches!(self.writer, Writer::Transactional { .. })
     }
 
     /// Aborts the open transaction, if any. The next send begins a new one.
-    pub(super) async fn give_up(&mut self) -> Result<()> {
-        let Writer::InTransactions { producer, options, id } = &mut self.writer else { return Ok(()) };
+    pub(super) async fn abort_transaction(&mut self) -> Result<()> {
+        let Writer::Transactional { producer, options, id } = &mut self.writer else { return Ok(()) };
         let aborted = match producer.current() {
             Some(mut transaction) => transaction.abort().await,
             None => Ok(()),
@@ -299,9 +312,10 @@ impl Output {
             Err(TransactionError::Retriable(error)) => return Err(error.into()),
             Err(error) => {
                 tracing::warn!(id, %error, "recreating the thread's transactional producer");
-                *producer = options.clone().transactional(id.as_str()).await.map_err(plain)?;
+                *producer = options.clone().transactional(id.as_str()).await.map_err(client_error)?;
             }
         }
+
         self.undelivered.lock().take();
         self.rejected.lock().clear();
         self.in_flight.clear();
@@ -312,14 +326,14 @@ impl Output {
 /// Returns the open transaction, or begins one.
 async fn open_transaction(producer: &mut TransactionalProducer) -> Result<client::Transaction<'_>> {
     if producer.current().is_none() {
-        Box::pin(producer.begin()).await.map_err(plain)?;
+        Box::pin(producer.begin()).await.map_err(client_error)?;
     }
     Ok(producer.current().expect("a transaction is open"))
 }
 
 /// Adds the offsets to the transaction and commits it. If the outcome is unknown, the caller restarts from
 /// the committed offsets.
-async fn end(
+async fn commit_transaction(
     producer: &mut TransactionalProducer,
     offsets: &HashMap<TopicPartition, OffsetAndMetadata>,
     membership: &Membership,
@@ -349,6 +363,7 @@ pub(super) fn is_unavailable(error: &Error) -> bool {
     matches!(error, Error::Client(error) if error.retriable() || matches!(error, client::Error::TimedOut(_)))
 }
 
+/// Returns whether the error means that the transaction was aborted or the producer's state was lost.
 fn is_aborted(error: &Error) -> bool {
     let Error::Client(error) = error else { return false };
     let ended = |code| {

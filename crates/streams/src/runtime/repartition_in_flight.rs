@@ -9,16 +9,18 @@ use base::sync::Mutex;
 /// The last acknowledged offset of each partition.
 type Acknowledged = Arc<Mutex<HashMap<i32, Offset>>>;
 
-/// One topic.
+/// The records in flight to one topic.
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
     /// The first timestamp of each batch of sends. Every unacknowledged record holds its batch's receipt.
     batches: Vec<(i64, Arc<Receipt>)>,
     is_batch_open: bool,
     acknowledged: Acknowledged,
+    /// The last offset that this thread has read back from each partition.
     read: HashMap<i32, Offset>,
 }
 
+/// Held by the delivery observers of one batch of sends, which record the acknowledged offsets through it.
 #[derive(Debug)]
 pub(super) struct Receipt(Acknowledged);
 
@@ -31,6 +33,7 @@ impl Receipt {
 }
 
 impl InFlight {
+    /// Notes that a record is being sent, and returns the receipt of the open batch.
     pub(super) fn send(&mut self, timestamp: i64) -> Arc<Receipt> {
         if !std::mem::replace(&mut self.is_batch_open, true) {
             self.batches.push((timestamp, Arc::new(Receipt(self.acknowledged.clone()))));
@@ -58,7 +61,7 @@ impl InFlight {
         self.read.insert(partition, offset);
     }
 
-    /// The timestamp from which unacknowledged records may follow, in any partition.
+    /// Returns the timestamp from which unacknowledged records may follow, in any partition.
     pub(super) fn watermark(&self) -> i64 {
         self.batches.iter().map(|(timestamp, _)| *timestamp).min().unwrap_or(i64::MAX)
     }
@@ -67,6 +70,7 @@ impl InFlight {
         !self.batches.is_empty()
     }
 
+    /// Returns whether a partition has acknowledged records that this thread has not read back.
     pub(super) fn has_unread(&self, partition: i32) -> bool {
         self.acknowledged.lock().get(&partition) > self.read.get(&partition)
     }

@@ -21,7 +21,7 @@ use super::state_file::{self, Found, Origin};
 use super::task_and_topic_layout::Layout;
 use crate::error::{Error, Result};
 use crate::store::engine::Engine;
-use crate::store::{Layout as Keeps, Log, Restored, StateStore, StoreSpec};
+use crate::store::{Layout as StoreLayout, Log, Restored, StateStore, StoreSpec};
 use crate::task::TaskId;
 
 /// The stores of a task, by name.
@@ -45,7 +45,7 @@ struct Changelog {
 /// The offsets of the changelogs that are to be restored.
 struct Bounds {
     firsts: Ends,
-    /// Without open transactions, if the application reads committed records only.
+    /// The end offsets. They exclude open transactions if the application reads committed records only.
     stable_ends: Ends,
     ends: Ends,
 }
@@ -58,7 +58,9 @@ pub(crate) struct Restorer {
     logs: HashMap<TopicPartition, Changelog>,
     /// The tasks that will run here, as opposed to standbys.
     restoring: Vec<TaskId>,
+    /// When the restored state was last persisted.
     committed: Instant,
+    /// When the progress was last logged.
     reported: Instant,
 }
 
@@ -78,7 +80,7 @@ impl Restorer {
         })
     }
 
-    /// The tasks whose stores are open here.
+    /// Returns the tasks whose stores are open here.
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &TaskId> {
         self.tasks.keys()
     }
@@ -88,12 +90,14 @@ impl Restorer {
         if self.tasks.contains_key(&id) {
             return Ok(());
         }
+
         let (task, shared) = (&layout.tasks[&id], self.shared.clone());
         let changelog =
             |spec: &StoreSpec| Layout::changelog(&shared.topology, shared.application_id(), &spec.name, id);
         let partitions: Vec<_> = task.stores.iter().filter(|spec| spec.logged).map(changelog).collect();
         let (first, end) =
             (self.consumer.beginning_offsets(&partitions).await?, self.ends(&partitions).await?);
+
         let (mut stores, mut logs) = (Stores::new(), Vec::new());
         for spec in &task.stores {
             let partition = changelog(spec);
@@ -113,6 +117,7 @@ impl Restorer {
             }
             stores.insert(spec.name.clone(), store);
         }
+
         self.logs.extend(logs);
         self.tasks.insert(id, stores);
         self.follow()
@@ -132,16 +137,17 @@ impl Restorer {
         let inputs = &layout.tasks[&id].inputs;
         let is_new = |input: &&TopicPartition| self.shared.is_new_topic(&input.topic, layout);
         let is_own =
-            |input: &TopicPartition| committed.get(input).is_some_and(|one| !one.metadata.is_empty());
+            |input: &TopicPartition| committed.get(input).is_some_and(|offset| !offset.metadata.is_empty());
         let known: Vec<_> = inputs.iter().filter(|input| !is_new(input) && !is_own(input)).cloned().collect();
         // State cannot stem from a partition that never had a record.
         if known.is_empty() || self.ends(&known).await?.values().all(|end| end.0 == 0) {
             return Ok(Offsets::Own);
         }
+
         let is_explained = inputs.iter().any(|input| committed.contains_key(input))
             || [Provenance::EarlierRelease, Provenance::OtherInputs]
                 .iter()
-                .any(|it| self.shared.has_provenance(id, *it));
+                .any(|provenance| self.shared.has_provenance(id, *provenance));
         Ok(if is_explained { Offsets::Changed } else { Offsets::Missing })
     }
 
@@ -156,10 +162,12 @@ impl Restorer {
         for (topic, topic_id) in layout.repartition_sinks(id.subtopology) {
             state_checks::check_repartition_topic(topic, topic_id, metadata)?;
         }
+
         let mut offsets = layout.tasks[&id].inputs.iter().filter_map(|input| committed.get(input));
         if !offsets.any(|offset| offset.metadata.is_empty()) {
             return Ok(());
         }
+
         let (topology, fed) =
             (&self.shared.topology, event_time_order::fed_by(&layout.subtopologies, id.subtopology));
         let mut changelogs = Vec::new();
@@ -189,6 +197,7 @@ impl Restorer {
         if task.stores.is_empty() {
             return Ok(());
         }
+
         let has_state = task.stores.iter().any(|spec| metadata.has_state(&spec.name));
         for input in task.inputs.iter().filter(|_| has_state) {
             let before = CommitMetadata::first_partition_count(input, committed);
@@ -198,6 +207,7 @@ impl Restorer {
                 layout.partition_counts[&*input.topic],
             )?;
         }
+
         let progress = progress(task.inputs.iter().filter_map(|input| Some(committed.get(input)?.offset.0)));
         let offsets = self.offsets_of(id, layout, committed).await?;
         let policy = shared.options.topic_configs.get("cleanup.policy");
@@ -238,13 +248,14 @@ impl Restorer {
     /// Returns the end offsets including open transactions, which may be committed although their markers are
     /// not yet written.
     async fn ends(&self, partitions: &[TopicPartition]) -> Result<Ends> {
-        let asked: Vec<_> =
+        let requests: Vec<_> =
             partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
-        let listed = self.shared.admin.list_offsets(&asked).await?;
+        let listed = self.shared.admin.list_offsets(&requests).await?;
         listed.into_iter().map(|(partition, end)| Ok((partition, end?.offset))).collect()
     }
 
-    /// Reads the changelogs, and those inputs that are changelogs of the tasks being restored.
+    /// Assigns the consumer all changelogs. An input that serves as a changelog is read only while its task is being
+    /// restored.
     fn follow(&mut self) -> Result<()> {
         let followed = |log: &Changelog| log.source.is_none() || self.restoring.contains(&log.task);
         let wanted: BTreeSet<_> = self
@@ -253,6 +264,7 @@ impl Restorer {
             .filter(|(_, log)| followed(log))
             .map(|(partition, _)| partition.clone())
             .collect();
+
         let before: BTreeSet<_> = self.consumer.assignment().into_iter().collect();
         if wanted != before {
             self.consumer.assign(wanted.iter().cloned())?;
@@ -288,11 +300,14 @@ impl Restorer {
     ) -> Result<Ends> {
         self.restoring = tasks.to_vec();
         self.follow()?;
+
         let wanted = self.logs.iter().filter(|(_, log)| tasks.contains(&log.task));
         let wanted: Vec<_> = wanted.map(|(partition, _)| partition.clone()).collect();
         let firsts = self.consumer.beginning_offsets(&wanted).await?;
         let stable_ends = self.consumer.end_offsets(&wanted).await?;
         let mut ends = self.ends(&wanted).await?;
+
+        // An input that serves as a changelog is restored only up to the task's committed offset.
         let inputs: Vec<_> =
             wanted.into_iter().filter(|partition| self.logs[partition].source.is_some()).collect();
         for input in &inputs {
@@ -301,33 +316,35 @@ impl Restorer {
                 committed.get(input).map_or(Offset(0), |next| next.offset.min(ends[input])),
             );
         }
+
         let bounds = Bounds { firsts, stable_ends, ends };
         for id in tasks {
             self.check_state(*id, layout, committed, &bounds).await?;
         }
         for input in &inputs {
-            // An earlier attempt may have read past the end that it had.
+            // An earlier attempt may have fetched past the end that applied then, and skipped those records.
             self.consumer.seek(input, self.logs[input].next)?;
         }
         Ok(bounds.ends)
     }
 
-    /// The tasks that have not reached `ends` yet.
+    /// Returns the tasks that have not reached `ends` yet.
     pub(crate) async fn behind(&mut self, ends: &Ends) -> Result<BTreeSet<TaskId>> {
-        let (mut behind, mut left) = (BTreeSet::new(), 0);
+        let (mut behind, mut remaining) = (BTreeSet::new(), 0);
         for (partition, end) in ends {
             let Some(log) = self.logs.get(partition) else { continue };
-            let at = log.next.max(self.consumer.position(partition).await?);
-            if at < *end {
+            let position = log.next.max(self.consumer.position(partition).await?);
+            if position < *end {
                 behind.insert(log.task);
-                left += end.0 - at.0;
+                remaining += end.0 - position.0;
             }
         }
-        self.shared.metrics.to_restore.store(left, Ordering::Relaxed);
+
+        self.shared.metrics.to_restore.store(remaining, Ordering::Relaxed);
         if behind.is_empty() || self.reported.elapsed() > Duration::from_secs(5) {
             self.reported = Instant::now();
-            if left > 0 {
-                tracing::info!(records = left, tasks = behind.len(), "restoring state");
+            if remaining > 0 {
+                tracing::info!(records = remaining, tasks = behind.len(), "restoring state");
             }
         }
         Ok(behind)
@@ -340,12 +357,14 @@ impl Restorer {
         }
         let records = self.consumer.poll(wait).await?;
         self.shared.metrics.restored.fetch_add(records.len() as u64, Ordering::Relaxed);
+
         for record in records {
             let partition = TopicPartition { topic: record.topic.clone(), partition: record.partition };
             let Some(log) = self.logs.get_mut(&partition) else { continue };
             if log.source.is_some() && ends.get(&partition).is_none_or(|end| record.offset >= *end) {
                 continue;
             }
+
             log.next = record.offset.plus(1);
             let restored = match &mut log.source {
                 None => Some(Restored { key: record.key, value: record.value, timestamp: record.timestamp }),
@@ -355,7 +374,8 @@ impl Restorer {
             let store = self.tasks.get_mut(&log.task).and_then(|stores| stores.get_mut(&log.store));
             store.map_or(Ok(()), |store| store.restore(&restored))?;
         }
-        if self.committed.elapsed() >= self.shared.options.commits_every() {
+
+        if self.committed.elapsed() >= self.shared.options.effective_commit_interval() {
             self.commit()?;
         }
         Ok(())
@@ -372,7 +392,7 @@ impl Restorer {
     }
 }
 
-/// Opens a store. A file is emptied unless its checkpoint `is_valid`.
+/// Opens a store. The store's file is emptied unless its checkpoint `is_valid`.
 async fn open(
     shared: &Shared,
     cluster: &client::Cluster,
@@ -389,10 +409,13 @@ async fn open(
         enabled: shared.topology.is_logged(&spec.name),
         is_restored: spec.logged,
     };
-    if !shared.options.is_on_disk(spec.kind) || matches!(spec.layout, Keeps::Suppress | Keeps::Waiting { .. })
+
+    if !shared.options.is_on_disk(spec.kind)
+        || matches!(spec.layout, StoreLayout::Suppress | StoreLayout::Waiting { .. })
     {
         return Ok(StateStore::in_memory(spec, log));
     }
+
     let names = layout.tasks[&id].inputs.iter().chain([&changelog]).map(|partition| &*partition.topic);
     let origin = Origin {
         cluster: shared.cluster_id.clone(),
@@ -408,22 +431,28 @@ async fn open(
             spec.logged
         ),
     };
+
     let folder = shared.options.application_dir().join(id.to_string());
     let (mut disk, found) = state_file::open(&folder, spec, &origin, spec.logged).await?;
-    let shares = |stored: &Origin, topic: &str| stored.topics.get(topic) == origin.topics.get(topic);
+
+    // Note what the file's earlier origin says about its state, for the checks against the committed offsets.
+    let has_same_topic_id =
+        |stored: &Origin, topic: &str| stored.topics.get(topic) == origin.topics.get(topic);
     let provenance = match found {
         Found::Nothing => None,
         Found::WithoutOrigin => Some(Provenance::EarlierRelease),
-        Found::From(stored) if !spec.logged => stored
-            .topics
-            .keys()
-            .any(|topic| !origin.topics.contains_key(topic))
-            .then_some(Provenance::FewerInputs),
-        Found::From(stored) => (shares(&stored, &changelog.topic)
-            && !layout.tasks[&id].inputs.iter().any(|input| shares(&stored, &input.topic)))
-        .then_some(Provenance::OtherInputs),
+        Found::From(stored) if !spec.logged => {
+            let has_lost_input = stored.topics.keys().any(|topic| !origin.topics.contains_key(topic));
+            has_lost_input.then_some(Provenance::FewerInputs)
+        }
+        Found::From(stored) => {
+            let has_only_other_inputs = has_same_topic_id(&stored, &changelog.topic)
+                && !layout.tasks[&id].inputs.iter().any(|input| has_same_topic_id(&stored, &input.topic));
+            has_only_other_inputs.then_some(Provenance::OtherInputs)
+        }
     };
-    shared.provenance.lock().extend(provenance.map(|it| (id, it)));
+    shared.provenance.lock().extend(provenance.map(|provenance| (id, provenance)));
+
     if disk.committed().is_some_and(|offset| !is_valid(offset)) {
         disk.clear().map_err(|source| Error::store(&spec.name, source))?;
     }

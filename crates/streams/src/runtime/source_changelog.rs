@@ -16,6 +16,7 @@ use crate::store::Restored;
 use crate::task::{Source, TaskId};
 use crate::topology::{Kind, Topics};
 
+/// A source topic's partition that serves as a table's changelog.
 pub(super) struct SourceChangelog {
     node: Arc<str>,
     task: String,
@@ -55,11 +56,13 @@ impl SourceChangelog {
             record: place(),
             source,
         };
+
         let timestamp = self.source.timestamp(&input, self.partition_time, now()).map_err(fatal)?;
         if timestamp < 0 {
             return Ok(None);
         }
         self.partition_time = self.partition_time.max(timestamp);
+
         let error = match self.source.reserialize(&input) {
             Ok((key, value)) => return Ok(Some(Restored { key, value, timestamp })),
             Err(error) => error,

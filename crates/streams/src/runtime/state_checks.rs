@@ -1,4 +1,4 @@
-//! Checks that a task's state, once restored, is the state of its committed offsets. Pure.
+//! Checks that a task's state, once restored, is the state of its committed offsets. This module does no I/O.
 //!
 //! Invariant: a task with stores commits its offsets before it processes a record. So a changelog without offsets
 //! means that the offsets were deleted, unless the task's state has another [`Provenance`].
@@ -19,9 +19,9 @@ const RESET: &str = "Reset the application with kafka-streams-application-reset"
 /// Why a task may have state that its committed offsets do not account for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Provenance {
-    /// An earlier release wrote it, and may have crashed before its first commit.
+    /// An earlier release wrote the state, and may have crashed before its first commit.
     EarlierRelease,
-    /// It was built from other topics, so no record is processed twice.
+    /// The state was built from other topics, so no record is processed twice.
     OtherInputs,
     /// A topic that matched the pattern is gone, and its offsets with it.
     FewerInputs,
@@ -30,20 +30,20 @@ pub(super) enum Provenance {
 /// What the group has committed for a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Offsets {
-    /// An offset of every input, by this application.
+    /// This application committed the offset of every input.
     Own,
-    /// Some were set by a tool, or are missing.
+    /// Some offsets were set by a tool, or are missing.
     Changed,
-    /// None, and nothing explains that.
+    /// There are no offsets, and nothing explains their absence.
     Missing,
 }
 
 /// A store's own changelog partition.
 pub(super) struct ChangelogState<'a> {
     pub(super) partition: &'a TopicPartition,
-    /// From the log start offset to the end, including open transactions.
+    /// The offsets from the log start to the end, including open transactions.
     pub(super) offsets: Range<i64>,
-    /// Whether it has records outside open transactions.
+    /// Whether the changelog has records outside open transactions.
     pub(super) has_stable_records: bool,
     /// Whether a state file covers the records before the log start offset.
     pub(super) has_checkpoint: bool,
@@ -51,7 +51,7 @@ pub(super) struct ChangelogState<'a> {
     pub(super) is_deletion_configured: bool,
 }
 
-/// With another partition count, keys would be looked up in the state of other keys.
+/// Refuses a changed partition count, with which keys would be looked up in the state of other keys.
 pub(super) fn check_partition_count(topic: &str, before: Option<i32>, now: i32) -> Result<()> {
     match before.filter(|before| *before != now) {
         None => Ok(()),
@@ -61,6 +61,7 @@ pub(super) fn check_partition_count(topic: &str, before: Option<i32>, now: i32) 
     }
 }
 
+/// Checks that a store's changelog can restore the state that the committed offsets stand for.
 pub(super) fn check_logged(
     topology: &Topology,
     spec: &StoreSpec,
@@ -70,6 +71,7 @@ pub(super) fn check_logged(
 ) -> Result<()> {
     let (partition, Range { start, end }) = (changelog.partition, changelog.offsets.clone());
     let refuse = |text: String| Err(Error::store(&spec.name, text));
+
     if metadata.has_other_definition(topology, &spec.name) {
         return refuse(format!(
             "its type or its windows have changed, or it had no changelog of its own before. {RESET}, or rename the store"
@@ -81,6 +83,7 @@ pub(super) fn check_logged(
              of all input topics with kafka-streams-application-reset"
         ));
     }
+
     match offsets {
         Offsets::Missing if changelog.has_stable_records => {
             return refuse(format!(
@@ -92,6 +95,7 @@ pub(super) fn check_logged(
         Offsets::Changed if changelog.has_stable_records => warn_of_kept_state(partition),
         _ => {}
     }
+
     if start > 0 && !changelog.has_checkpoint {
         let text = format!("the records of its changelog {partition} before offset {start} were deleted");
         if !spec.layout.expires() && !changelog.is_deletion_configured {
@@ -110,7 +114,8 @@ pub(super) fn warn_of_kept_state(changelog: &TopicPartition) {
     );
 }
 
-/// A repartition topic holds records that are committed upstream, and the offsets of the state that they feed.
+/// Refuses a repartition topic that was deleted and created again. The old topic held records that the upstream task
+/// has committed, and had the offsets of the state that those records feed.
 pub(super) fn check_repartition_topic(topic: &str, id: TopicId, metadata: &CommitMetadata) -> Result<()> {
     match metadata.has_other_repartition_topic(topic, id) {
         false => Ok(()),
@@ -126,6 +131,7 @@ pub(super) fn progress(offsets: impl Iterator<Item = i64>) -> i64 {
     offsets.fold(0, i64::saturating_add)
 }
 
+/// Checks that the checkpoint of a store without a changelog matches the task's [`progress`].
 pub(super) fn check_unlogged(
     spec: &StoreSpec,
     id: TaskId,

@@ -18,7 +18,7 @@ use crate::store::engine::Engine;
 pub(super) const GLOBAL: &str = "global";
 
 /// How long to wait for another thread of this process to close the store of a task that it has lost.
-const HANDED_OVER_WITHIN: Duration = Duration::from_secs(30);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a store's entries were derived from.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,11 +32,11 @@ pub(super) struct Origin {
     pub(super) history: i32,
 }
 
-/// Returns a number that changes when a cluster mirror promotes or reverses a partition. Its topic keeps its id, but an
-/// offset may then name another record. Each such step raises the leader epoch by at least 100,000.
+/// Returns a number that changes when a cluster mirror promotes or reverses a partition. The topic keeps its id, but
+/// an offset may then name another record. Each promotion or reversal raises the leader epoch by at least 100,000.
 #[doc(hidden)]
 pub fn history(cluster: &client::Cluster, partition: &client::TopicPartition) -> i32 {
-    cluster.metadata().partition(partition).map_or(0, |one| one.leader_epoch.0 / 100_000)
+    cluster.metadata().partition(partition).map_or(0, |metadata| metadata.leader_epoch.0 / 100_000)
 }
 
 impl Origin {
@@ -68,6 +68,7 @@ pub(super) enum Found {
     Nothing,
     /// A file of an earlier release.
     WithoutOrigin,
+    /// A file that records this origin.
     From(Origin),
 }
 
@@ -89,6 +90,7 @@ pub(super) async fn open(
     let opened = async {
         std::fs::create_dir_all(folder)?;
         let (mut disk, is_readable) = open_when_released(&file, can_restore).await?;
+
         // A file of an earlier release has no origin, and is adopted.
         let stored = disk.origin()?.map(|text| serde_json::from_str::<Origin>(&text)).transpose()?;
         let mismatch = stored.as_ref().and_then(|stored| origin.mismatch(stored));
@@ -102,6 +104,7 @@ pub(super) async fn open(
             tracing::warn!(file = %file.display(), "restoring the store from its changelog: {reason}");
             disk.clear()?;
         }
+
         if stored.as_ref() != Some(origin) {
             disk.set_origin(&serde_json::to_string(origin)?)?;
         }
@@ -111,9 +114,9 @@ pub(super) async fn open(
     opened.await.map_err(|error| Error::store(&spec.name, format!("{}: {error}", file.display())))
 }
 
-/// Also returns whether the file was readable.
+/// Opens a file, waiting while another thread still has it open. Also returns whether the file was readable.
 async fn open_when_released(file: &Path, can_restore: bool) -> Result<(Disk, bool), BoxError> {
-    let deadline = Instant::now() + HANDED_OVER_WITHIN;
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
     loop {
         let opened =
             if can_restore { Disk::open_or_replace(file) } else { Disk::open(file).map(|disk| (disk, true)) };
@@ -138,6 +141,7 @@ pub(super) fn clean_up(folder: &Path) -> std::io::Result<()> {
         if !(is_task || name == GLOBAL) || !entry.file_type()?.is_dir() {
             continue;
         }
+
         for file in std::fs::read_dir(entry.path())? {
             let file = file?.path();
             if file.extension().is_some_and(|extension| extension == "redb") {

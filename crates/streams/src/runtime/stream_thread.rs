@@ -34,8 +34,8 @@ use super::assignor::Info;
 use super::event_time_order::{self, Stage};
 use super::global_tables::input;
 use super::held_changelogs::HeldChangelogs;
-use super::interactive_queries::{Question, Questions};
-use super::membership::{Membership, Standing};
+use super::interactive_queries::{QueryReceiver, StoreQuery};
+use super::membership::{MemberState, Membership};
 use super::placement_check::{self, Reliance};
 use super::producer::{Output, is_transient, is_unavailable};
 use super::repartition_in_flight::InFlight;
@@ -53,10 +53,10 @@ const TURN: Duration = Duration::from_millis(100);
 const RECHECK: Duration = Duration::from_millis(20);
 
 /// An active task.
-struct Running {
+struct ActiveTask {
     id: TaskId,
     task: Task,
-    /// In the order of the task's queues.
+    /// The task's input partitions, in the order of its queues.
     inputs: Vec<TopicPartition>,
     /// The offset at which each input would resume after a restart, and whether the group has committed it.
     committed: Vec<(i64, bool)>,
@@ -64,23 +64,25 @@ struct Running {
     first_partition_counts: Vec<i32>,
     /// Whether the offsets must be committed before the first record.
     awaits_first_commit: bool,
-    /// One for each store.
+    /// The acknowledged end of each store's changelog.
     ends: Vec<ChangelogEnd>,
     /// Whether each store's own changelog has a record.
     has_changelog_records: Vec<bool>,
-    /// One for each input.
+    /// When the buffered records of each input arrived.
     arrivals: Vec<Arrivals>,
     /// The dropped-record counts already reported to the metrics.
     dropped: Vec<u64>,
     /// Whether the task needs a commit.
     changed: bool,
-    /// When the first commit was that the files of its stores lack.
+    /// The time of the oldest commit that the files of the task's stores do not contain yet.
     unsaved_since: Option<Instant>,
     changelog_cache: RecordCache,
 }
 
+/// The state of one stream thread.
 pub(crate) struct Worker {
     shared: Arc<Shared>,
+    /// The thread's number, counted from 1.
     number: usize,
     membership: Membership,
     consumer: Consumer,
@@ -90,26 +92,30 @@ pub(crate) struct Worker {
     /// The input topics whose keys are checked.
     relied_on: BTreeMap<String, Reliance>,
     layout_changes: watch::Receiver<Arc<Layout>>,
+    /// When the committed stream times of the standby tasks were last read.
     standby_times_read: Instant,
+    /// The changelog records that wait for the output before them to be acknowledged.
     held: HeldChangelogs<dyn BatchObserver>,
     /// The topics written since a batch of `held` or `own` last ended.
     open_topics: Vec<OpenTopic>,
     restoring: Restoring,
-    tasks: BTreeMap<TaskId, Running>,
+    tasks: BTreeMap<TaskId, ActiveTask>,
+    /// The active task that reads each input partition.
     owners: HashMap<TopicPartition, TaskId>,
-    questions: Questions,
+    query_receiver: QueryReceiver,
     /// Notified when an async operator's future completes.
     completed_calls: Arc<Notify>,
     /// The sequence number of the last record that a task with async operators has admitted.
     sequence: u64,
     schedule: scheduler::Schedule,
+    /// When the last commit ended.
     committed: Instant,
-    /// The topics that one stage writes and another reads.
+    /// The records in flight to each topic that one stage writes and another reads.
     own: BTreeMap<String, InFlight>,
     /// When the processed records of the repartition topics were last deleted.
     purged: Instant,
     stages: Arc<[Stage]>,
-    /// By sub-topology.
+    /// The progress of each stage, indexed by sub-topology.
     progress: Vec<scheduler::Progress>,
     paused: HashSet<TopicPartition>,
     /// The end of each input before the partition counts were last checked.
@@ -119,7 +125,11 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) async fn new(shared: Arc<Shared>, number: usize, questions: Questions) -> Result<Self> {
+    pub(crate) async fn new(
+        shared: Arc<Shared>,
+        number: usize,
+        query_receiver: QueryReceiver,
+    ) -> Result<Self> {
         let consumer = shared.options.consumer()?.map(|options| {
             options
                 .group_id(shared.application_id())
@@ -146,7 +156,7 @@ impl Worker {
             restoring: Restoring::default(),
             tasks: BTreeMap::new(),
             owners: HashMap::new(),
-            questions,
+            query_receiver,
             completed_calls: Arc::default(),
             sequence: 0,
             schedule: scheduler::Schedule::default(),
@@ -178,6 +188,7 @@ impl Worker {
             self.membership.rejoin();
             tokio::time::sleep(TURN).await;
         }
+
         let stopped = self.stop().await;
         self.publish_state(false);
         if let Err(error) = stopped {
@@ -192,13 +203,13 @@ impl Worker {
         }
         tracing::warn!(thread = self.number, %error, "restarting tasks from their last commit");
         if is_unavailable(&error) {
-            // An outage is no fault of the work, and may last for any time.
+            // An outage of the cluster may last for any time, so it does not count towards `task.timeout.ms`.
             self.stalled = None;
         }
         self.abort_work(&error.to_string())
     }
 
-    /// Drops the tasks' uncommitted work. Fails if that has gone on for `task.timeout.ms`.
+    /// Drops the tasks' uncommitted work. Fails if work has been aborted without a commit for `task.timeout.ms`.
     fn abort_work(&mut self, cause: &str) -> Result<()> {
         self.drop_tasks();
         let repeated_for = self.stalled.map(|since| since.elapsed());
@@ -214,7 +225,8 @@ impl Worker {
         }
     }
 
-    /// Closes all tasks without a commit: after an error, offsets and state may be ahead of the delivered output.
+    /// Closes all tasks without a commit, because after an error their offsets and state may be ahead of the delivered
+    /// output. Only the dead letters are still sent.
     async fn close_dirty(&mut self) {
         let topic = self.shared.options.errors.dead_letter_topic.as_ref();
         let unsent = self.tasks.values_mut().flat_map(|running| running.task.state.outbox.drain(..));
@@ -223,6 +235,7 @@ impl Worker {
                 tracing::warn!(%error, "cannot send a dead letter");
             }
         }
+
         self.drop_tasks();
         self.output.flush().await;
     }
@@ -233,25 +246,27 @@ impl Worker {
 
     /// Publishes whether the thread is running, which it is not while it repeats aborted work.
     fn publish_state(&self, has_tasks_restored: bool) {
-        let runs =
-            has_tasks_restored && self.stalled.is_none() && self.membership.standing() != Standing::Lost;
-        self.shared.metrics.thread_runs(self.number, runs);
+        let runs = has_tasks_restored
+            && self.stalled.is_none()
+            && self.membership.member_state() != MemberState::Lost;
+        self.shared.metrics.set_thread_running(self.number, runs);
     }
 
+    /// Runs one iteration of the thread's loop: processes records, or else rejoins the group.
     async fn turn(&mut self) -> Result<()> {
-        match self.membership.standing() {
-            Standing::Member => self.work().await,
-            Standing::Rebalancing => {
+        match self.membership.member_state() {
+            MemberState::Member => self.work().await,
+            MemberState::Rebalancing => {
                 self.commit().await?;
                 self.checkpoint(Duration::ZERO)?;
-                self.share().await
+                self.join_and_assign().await
             }
-            Standing::Lost => {
+            MemberState::Lost => {
                 if self.tasks.values().any(|running| running.changed) {
                     self.abort_work("the thread lost its membership")?;
                 }
                 self.drop_tasks();
-                self.share().await
+                self.join_and_assign().await
             }
         }
     }
@@ -267,10 +282,11 @@ impl Worker {
     }
 
     /// Joins the group, applies the new assignment, and starts restoring the new tasks.
-    async fn share(&mut self) -> Result<()> {
+    async fn join_and_assign(&mut self) -> Result<()> {
         self.publish_state(false);
         // An open transaction belongs to lost tasks. Abort it, because it blocks their restoration.
-        self.output.give_up().await?;
+        self.output.abort_transaction().await?;
+
         let info = Info {
             process: self.shared.process.id.clone(),
             active: self.tasks.keys().copied().collect(),
@@ -286,38 +302,45 @@ impl Worker {
             self.membership.rejoin();
             return Ok(());
         }
+
         tracing::info!(
             thread = self.number,
             tasks = share.active.len(),
             standbys = share.standby.len(),
             "joined the group"
         );
+
         *self.shared.hosts.lock() = share.hosts_seen_by(&info.process);
         self.stages = event_time_order::plan(&layout.subtopologies, self.shared.options.output_order).into();
         self.progress.resize_with(layout.subtopologies.len(), Default::default);
         self.consumer.resume(&self.paused.drain().collect::<Vec<_>>())?;
-        // A task that has gained or lost an input starts again.
-        let is_gone = |id: &TaskId, running: &mut Running| {
+
+        // Close the tasks that were revoked. A task that has gained or lost an input is closed too, and starts again.
+        let is_closed = |id: &TaskId, running: &mut ActiveTask| {
             !share.active.contains(id)
                 || layout.tasks[id].inputs.len() != running.inputs.len()
                 || layout.tasks[id].inputs.iter().any(|input| !running.inputs.contains(input))
         };
-        let gone = self.tasks.extract_if(.., is_gone).count();
-        self.shared.metrics.tasks_closed.fetch_add(gone as u64, Ordering::Relaxed);
+        let closed = self.tasks.extract_if(.., is_closed).count();
+        self.shared.metrics.tasks_closed.fetch_add(closed as u64, Ordering::Relaxed);
         self.assign_inputs()?;
+
         self.open_topics.clear();
         for topic in self.stages.iter().flat_map(|stage| stage.writers.keys()) {
             let is_running =
                 |partition| self.owners.contains_key(&TopicPartition::new(topic.as_str(), partition));
             self.own.entry(topic.clone()).or_default().retain(is_running);
         }
+
+        // Open the stores of the new active tasks and of the standbys, and begin to restore them.
         self.restorer.keep(|id| share.active.contains(id) || share.standby.contains(id))?;
         let new: Vec<TaskId> =
             share.active.iter().filter(|id| !self.tasks.contains_key(id)).copied().collect();
         for id in new.iter().chain(&share.standby) {
             self.restorer.add(*id, &layout).await?;
-            self.membership.came_back();
+            self.membership.record_poll();
         }
+
         self.relied_on =
             placement_check::relied_on(&self.shared.topology, self.shared.application_id(), &layout);
         self.layout = layout;
@@ -339,38 +362,47 @@ impl Worker {
             self.membership.rejoin();
             return Ok(());
         }
+
         let is_restoring = !self.restoring.tasks.is_empty();
         if is_restoring {
-            self.membership.came_back();
+            self.membership.record_poll();
             self.restorer
-                .read(if self.is_held_back() { TURN } else { Duration::from_millis(2) }, &self.restoring.ends)
+                .read(
+                    if self.waits_for_restoration() { TURN } else { Duration::from_millis(2) },
+                    &self.restoring.ends,
+                )
                 .await?;
             self.start_restored().await?;
-            if self.is_held_back() {
+            if self.waits_for_restoration() {
                 return Ok(());
             }
         }
+
         if self.tasks.values().any(|running| running.awaits_first_commit) {
             return self.commit().await;
         }
+
         let is_idle =
             !self.tasks.values().any(|running| running.task.has_records() || running.task.has_pending());
         let wait = if is_idle { TURN } else { RECHECK };
         let wait = if is_restoring || self.schedule.has_more { Duration::ZERO } else { wait };
-        let wait = wait.min(self.shared.options.commits_every().saturating_sub(self.committed.elapsed()));
+        let wait = wait
+            .min(self.shared.options.effective_commit_interval().saturating_sub(self.committed.elapsed()));
+
         // The poll comes first, so that a stream of queries cannot keep records from being fetched.
-        let (mut question, mut records) = (None, Ok(Vec::new()));
+        let (mut query, mut records) = (None, Ok(Vec::new()));
         tokio::select! {
             biased;
             polled = self.consumer.poll(wait) => records = polled,
-            Some(asked) = self.questions.recv(), if self.restoring.tasks.is_empty() => question = Some(asked),
+            Some(received) = self.query_receiver.recv(), if self.restoring.tasks.is_empty() => query = Some(received),
             () = self.completed_calls.notified() => {}
             () = self.shared.stopped() => return Ok(()),
             () = std::future::ready(()), if wait.is_zero() => {}
         }
-        self.membership.came_back();
+        self.membership.record_poll();
         self.shared.metrics.polls.fetch_add(1, Ordering::Relaxed);
-        self.answer_queries(question);
+        self.answer_queries(query);
+
         match records {
             Ok(records) => {
                 let has_new_partitions = self.check_partition_counts(&records).await?;
@@ -382,18 +414,21 @@ impl Worker {
             }
             Err(error) => self.reset_out_of_range(error).await?,
         }
+
         self.process_stages().await?;
         self.answer_queries(None);
         self.release_changelogs().await?;
         self.pause_full_inputs()?;
         self.restorer.read(Duration::ZERO, &self.restoring.ends).await?;
         self.advance_standbys().await;
+
         let requested =
             self.held.is_full() || self.tasks.values().any(|running| running.task.state.commit_requested);
-        let is_due = requested || self.committed.elapsed() >= self.shared.options.commits_every();
-        if is_due && self.membership.standing() != Standing::Lost {
+        let is_due = requested || self.committed.elapsed() >= self.shared.options.effective_commit_interval();
+        if is_due && self.membership.member_state() != MemberState::Lost {
             self.commit().await?;
         }
+
         if self.stalled.is_some() && self.is_caught_up() {
             self.stalled = None;
             self.publish_state(true);
@@ -403,45 +438,49 @@ impl Worker {
 
     /// Returns whether there is no work left to repeat.
     fn is_caught_up(&self) -> bool {
-        let is_done = |running: &Running| {
+        let is_done = |running: &ActiveTask| {
             !(running.changed || running.task.has_records() || running.task.has_pending())
                 && running.inputs.iter().all(|input| self.consumer.lag(input) == Some(0))
         };
-        self.membership.standing() == Standing::Member
+        self.membership.member_state() == MemberState::Member
             && self.restoring.tasks.is_empty()
             && self.tasks.values().all(is_done)
     }
 
-    /// Answers the queries that are waiting, unless a store is being restored: it would look as if it lacked keys.
-    fn answer_queries(&mut self, first: Option<Question>) {
-        let waiting = if self.restoring.tasks.is_empty() { self.questions.len() } else { 0 };
-        for question in first.into_iter().chain((0..waiting).map_while(|_| self.questions.try_recv().ok())) {
+    /// Answers the waiting queries. While a store is being restored they keep waiting, because the store would seem to
+    /// lack keys.
+    fn answer_queries(&mut self, first: Option<StoreQuery>) {
+        let waiting = if self.restoring.tasks.is_empty() { self.query_receiver.len() } else { 0 };
+        for query in first.into_iter().chain((0..waiting).map_while(|_| self.query_receiver.try_recv().ok()))
+        {
             let stores = self.tasks.values_mut().flat_map(|running| &mut running.task.state.stores);
-            (question.ask)(stores.filter(|store| *store.log().store == *question.store).collect());
+            (query.ask)(stores.filter(|store| *store.log().store == *query.store).collect());
         }
     }
 
+    /// Checks the placement of fetched records, and adds them to the queues of their tasks.
     fn receive(&mut self, records: Vec<client::ConsumerRecord>) -> Result<()> {
-        for of_one in records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic) {
-            let last = of_one.last().expect("chunks have records");
+        for partition_records in records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic) {
+            let last = partition_records.last().expect("chunks have records");
             if let Some(sent) = self.own.get_mut(&*last.topic) {
                 sent.mark_read(last.partition.0, last.offset);
             }
-            self.check_placement(of_one)?;
+            self.check_placement(partition_records)?;
         }
+
         let received_at = now();
         let mut last: Option<(TopicPartition, TaskId)> = None;
         for record in records {
-            let same = last.as_ref().is_some_and(|(last, _)| {
+            let is_same_partition = last.as_ref().is_some_and(|(last, _)| {
                 last.partition == record.partition && Arc::ptr_eq(&last.topic, &record.topic)
             });
-            if !same {
+            if !is_same_partition {
                 let partition = TopicPartition { topic: record.topic.clone(), partition: record.partition };
                 last = self.owners.get(&partition).map(|id| (partition, *id));
             }
             let running = last.as_ref().and_then(|(_, id)| self.tasks.get_mut(id));
             if let Some(running) = running {
-                // Its timestamp is checked against the clock.
+                // The task checks the record's timestamp against the current wall-clock time.
                 running.task.state.now = received_at;
                 running.task.add(input(record))?;
             }
@@ -449,23 +488,27 @@ impl Worker {
         Ok(())
     }
 
+    /// Commits unless the tasks were lost, closes the tasks, and leaves the group.
     async fn stop(&mut self) -> Result<()> {
         let committed =
-            if self.membership.standing() == Standing::Lost { Ok(()) } else { self.commit().await };
+            if self.membership.member_state() == MemberState::Lost { Ok(()) } else { self.commit().await };
         let committed = committed.and_then(|()| self.checkpoint(Duration::ZERO));
+
         self.drop_tasks();
-        if let Err(error) = self.output.give_up().await {
+        if let Err(error) = self.output.abort_transaction().await {
             tracing::debug!(%error, "cannot abort the transaction; it will time out");
         }
-        let kept = self.restorer.commit();
+        let standbys_saved = self.restorer.commit();
+
         // A static member that does not leave keeps its tasks until its session expires.
         if self.shared.options.instance_id.is_none() || self.shared.options.leave_group_on_close {
             self.membership.leave().await;
         }
-        committed.and(kept)
+        committed.and(standbys_saved)
     }
 }
 
+/// Returns the wall-clock time in milliseconds since the epoch.
 pub(super) fn now() -> i64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)

@@ -1,5 +1,5 @@
-//! Derives the internal topics, their partition counts and the tasks from a topology and the cluster's
-//! topics. Pure.
+//! Derives the internal topics, their partition counts and the tasks from a topology and the cluster's topics. This
+//! module does no I/O.
 //!
 //! Invariant: joined topics are co-partitioned. Internal topics get a matching partition count; if other
 //! topics differ, the application does not start.
@@ -51,6 +51,7 @@ pub(crate) fn plan(topology: &Topology, application_id: &str, existing: &Counts)
     let names: Vec<String> = existing.keys().cloned().collect();
     let subtopologies = topology.subtopologies(application_id, &names);
     let counts = count(topology, application_id, existing, &subtopologies)?;
+
     let mut layout = Layout::default();
     for group in &subtopologies {
         let partition = |topic: &String, index| TopicPartition::new(topic.as_str(), index);
@@ -60,6 +61,7 @@ pub(crate) fn plan(topology: &Topology, application_id: &str, existing: &Counts)
             layout.global.extend(all.map(|(topic, index)| partition(topic, index)));
             continue;
         }
+
         for name in group.repartition.keys() {
             let configs = vec![
                 ("cleanup.policy", "delete".to_owned()),
@@ -68,6 +70,7 @@ pub(crate) fn plan(topology: &Topology, application_id: &str, existing: &Counts)
             ];
             layout.internal.push(InternalTopic { name: name.clone(), partitions: counts[name], configs });
         }
+
         let tasks = group.sources.iter().map(|topic| counts[topic]).max().unwrap_or_default();
         for store in group.stores.iter().filter(|store| topology.is_logged(&store.name)) {
             let name = topology.changelog_name(application_id, &store.name);
@@ -75,6 +78,7 @@ pub(crate) fn plan(topology: &Topology, application_id: &str, existing: &Counts)
             configs.push(("message.timestamp.type", "CreateTime".to_owned()));
             layout.internal.push(InternalTopic { name, partitions: tasks, configs });
         }
+
         for index in 0..tasks {
             let inputs = group.sources.iter().filter(|topic| counts[*topic] > index);
             let inputs = inputs.map(|topic| partition(topic, index)).collect();
@@ -82,11 +86,13 @@ pub(crate) fn plan(topology: &Topology, application_id: &str, existing: &Counts)
             layout.tasks.insert(id, TaskLayout { inputs, stores: group.stores.clone() });
         }
     }
-    (layout.subtopologies, layout.partition_counts) = (subtopologies, counts);
+
+    layout.subtopologies = subtopologies;
+    layout.partition_counts = counts;
     Ok(layout)
 }
 
-/// The number of partitions of each topic that is read.
+/// Returns the number of partitions of each topic that is read, and checks that joined topics are co-partitioned.
 fn count(
     topology: &Topology,
     application_id: &str,
@@ -94,20 +100,20 @@ fn count(
     groups: &[Subtopology],
 ) -> Result<Counts> {
     let mut counts = Counts::new();
-    let mut open = BTreeSet::new();
+    let mut unresolved = BTreeSet::new();
     for group in groups {
         for topic in &group.sources {
             match (group.repartition.get(topic), existing.get(topic)) {
-                (Some(Some(asked)), Some(there)) if asked != there => {
+                (Some(Some(requested)), Some(actual)) if requested != actual => {
                     return Err(Error::Topology(format!(
-                        "Existing internal topic {topic} has invalid partitions: expected: {asked}; actual: {there}"
+                        "Existing internal topic {topic} has invalid partitions: expected: {requested}; actual: {actual}"
                     )));
                 }
                 // An existing topic keeps its partition count, even if upstream topics have changed.
-                (Some(_), Some(there)) => drop(counts.insert(topic.clone(), *there)),
-                (Some(Some(said)), None) => drop(counts.insert(topic.clone(), *said)),
-                (Some(None), None) => drop(open.insert(topic.clone())),
-                (None, Some(there)) => drop(counts.insert(topic.clone(), *there)),
+                (Some(_), Some(actual)) => drop(counts.insert(topic.clone(), *actual)),
+                (Some(Some(requested)), None) => drop(counts.insert(topic.clone(), *requested)),
+                (Some(None), None) => drop(unresolved.insert(topic.clone())),
+                (None, Some(actual)) => drop(counts.insert(topic.clone(), *actual)),
                 (None, None) => {
                     return Err(Error::Topology(format!(
                         "source topic {topic} does not exist; create it before the application starts"
@@ -116,26 +122,31 @@ fn count(
             }
         }
     }
+
+    // A new repartition topic gets the count of the topics that it is joined with, or else the highest count upstream.
+    // Those counts may be unresolved too, so this repeats while it makes progress.
     let joined = topology.copartitioned_topics(application_id);
-    while !open.is_empty() {
-        let before = open.len();
-        open.retain(|topic| {
+    while !unresolved.is_empty() {
+        let before = unresolved.len();
+        unresolved.retain(|topic| {
             let partners = joined.iter().filter(|group| group.contains(topic)).flatten();
-            let same = partners.filter_map(|topic| counts.get(topic)).max().copied();
-            let above = groups.iter().filter(|group| group.sinks.contains(topic));
+            let copartitioned_count = partners.filter_map(|topic| counts.get(topic)).max().copied();
+            let upstream = groups.iter().filter(|group| group.sinks.contains(topic));
             let mut sources =
-                above.flat_map(|group| &group.sources).filter(|source| *source != topic).peekable();
-            let most = || {
+                upstream.flat_map(|group| &group.sources).filter(|source| *source != topic).peekable();
+            let upstream_count = || {
                 let known = |source: &String| counts.get(source).copied();
                 sources.by_ref().map(known).collect::<Option<Vec<_>>>()?.into_iter().max()
             };
-            let found = same.or_else(most);
-            found.map(|count| counts.insert(topic.clone(), count)).is_none()
+            let Some(count) = copartitioned_count.or_else(upstream_count) else { return true };
+            counts.insert(topic.clone(), count);
+            false
         });
-        if open.len() == before {
-            return Err(Error::Topology(format!("cannot derive the number of partitions of {open:?}")));
+        if unresolved.len() == before {
+            return Err(Error::Topology(format!("cannot derive the number of partitions of {unresolved:?}")));
         }
     }
+
     for group in joined {
         let sizes: BTreeMap<_, _> =
             group.iter().filter_map(|topic| Some((topic.as_str(), *counts.get(topic)?))).collect();
@@ -194,7 +205,7 @@ mod tests {
         let topology = builder.build().unwrap();
         let layout = plan(&topology, "app", &counts(&[("users", 3), ("views", 5)])).unwrap();
         let internal: Vec<_> =
-            layout.internal.iter().map(|one| (one.name.as_str(), one.partitions)).collect();
+            layout.internal.iter().map(|topic| (topic.name.as_str(), topic.partitions)).collect();
         // A topic joined with the table gets its partition count; downstream topics inherit from upstream.
         let expect = [
             ("app-KSTREAM-KEY-SELECT-0000000004-repartition", 3),

@@ -1,11 +1,12 @@
-//! Decides whether the oldest buffered record may be processed while other inputs are empty. Pure.
+//! Decides whether the oldest buffered record may be processed while other inputs are empty. This module does no I/O.
 //!
 //! Invariant: a record waits indefinitely only for a backlog, so an idle partition or a wrong timestamp cannot stall a task.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// A producer that replays history sends each partition's batch separately. Its records wait this long for the other batches.
+/// How long a replayed record waits for the records of other partitions. A producer that replays history sends each
+/// partition's batch separately.
 const REPLAY_DELAY: Duration = Duration::from_millis(250);
 /// A record that is this many milliseconds old counts as replayed.
 const REPLAY_AGE_MS: i64 = 1000;
@@ -19,6 +20,7 @@ pub(super) const BACKLOG_AGE: Duration = Duration::from_secs(5);
 pub(super) struct Arrivals(VecDeque<(i64, Instant)>);
 
 impl Arrivals {
+    /// Notes the input's current end offset. Observations within 10 ms share an entry.
     pub(super) fn observe(&mut self, end: i64, now: Instant) {
         match self.0.back_mut() {
             Some((last, at)) if end <= *last || now - *at < Duration::from_millis(10) => {
@@ -28,7 +30,7 @@ impl Arrivals {
         }
     }
 
-    /// How long the record at `offset` has waited. Forgets earlier records.
+    /// Returns how long the record at `offset` has waited, and forgets earlier records.
     pub(super) fn waited(&mut self, offset: i64, now: Instant) -> Duration {
         while self.0.pop_front_if(|(end, _)| *end <= offset).is_some() {}
         self.0.front().map_or(Duration::ZERO, |(_, at)| now - *at)
@@ -51,12 +53,14 @@ pub(super) enum Gate {
 pub(super) struct Policy {
     /// `max.task.idle.ms`; `None` never waits.
     pub(super) idle: Option<Duration>,
+    /// Whether replayed records wait for [`REPLAY_DELAY`].
     pub(super) delays_replays: bool,
     pub(super) since_upstream_backlog: Duration,
     pub(super) now_ms: i64,
 }
 
 impl Policy {
+    /// Returns whether a record may be processed now. `waited` returns how long the record has been available.
     pub(super) fn admits(&self, gate: Gate, timestamp: i64, waited: impl FnOnce() -> Duration) -> bool {
         match (self.idle, gate) {
             (None, _) | (_, Gate::Open) => true,

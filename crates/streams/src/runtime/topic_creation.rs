@@ -22,13 +22,14 @@ pub(crate) type Described = BTreeMap<String, (i32, TopicId)>;
 pub(crate) fn required(topology: &Topology, application: &str) -> BTreeSet<String> {
     let mut names = topology.internal_topics(application);
     for node in &topology.nodes {
-        if let Kind::Source { topics: Topics::Names(own), .. } = &node.kind {
-            names.extend(own.iter().map(|name| topology.topic_name(application, name)));
+        if let Kind::Source { topics: Topics::Names(source_topics), .. } = &node.kind {
+            names.extend(source_topics.iter().map(|name| topology.topic_name(application, name)));
         }
     }
     names
 }
 
+/// Describes the application's source topics and internal topics. Topics that do not exist are left out.
 pub(crate) async fn describe(admin: &Admin, topology: &Topology, application: &str) -> Result<Described> {
     let mut names: BTreeSet<Arc<str>> = required(topology, application).into_iter().map(Into::into).collect();
     for node in &topology.nodes {
@@ -36,10 +37,12 @@ pub(crate) async fn describe(admin: &Admin, topology: &Topology, application: &s
             names.extend(admin.list_topics(false).await?.into_iter().filter(|name| matches(pattern, name)));
         }
     }
+
     let mut described = Described::new();
     if names.is_empty() {
         return Ok(described);
     }
+
     let names = Vec::from_iter(names);
     for (name, row) in names.iter().zip(admin.describe_topics(&names).await?) {
         match row {
@@ -88,6 +91,7 @@ pub(crate) async fn ensure(
         let missing = layout.internal.iter().filter(|topic| !topics.contains_key(&topic.name));
         let missing: Vec<_> = missing.map(|topic| new_topic(topic, options)).collect();
         let Some(first) = missing.first() else { return Ok(layout) };
+
         if began.elapsed() > options.consumer()?.client.api_timeout {
             let text =
                 format!("the internal topic {} was created, but the brokers do not list it", first.name);
@@ -97,6 +101,7 @@ pub(crate) async fn ensure(
         if let Some(error) = failures.find(|error| error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)) {
             return Err(error.into());
         }
+
         topics.extend(describe(admin, topology, application).await?);
         if missing.iter().any(|topic| !topics.contains_key(&topic.name)) {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -108,11 +113,11 @@ fn new_topic(topic: &InternalTopic, options: &StreamsOptions) -> NewTopic {
     let mut new = NewTopic::new(&topic.name).partitions(topic.partitions);
     new.replication_factor = options.replication_factor;
     let is_unlimited = |name| name == "retention.ms" && options.has_event_time_retention;
-    let own = topic
+    let configs = topic
         .configs
         .iter()
         .map(|(name, value)| ((*name).to_owned(), if is_unlimited(*name) { "-1" } else { value }.to_owned()));
-    new.configs = own.chain(options.topic_configs.clone()).collect();
+    new.configs = configs.chain(options.topic_configs.clone()).collect();
     new
 }
 
@@ -132,7 +137,8 @@ pub(crate) async fn report_orphans(admin: &Admin, topology: &Topology, applicati
     Ok(())
 }
 
-/// Reads the limits of the topics that the application writes. A topic that is missing, or whose configs it may not read, has none.
+/// Reads the limits of the topics that the application writes. A topic has no limits if it is missing or its configs
+/// may not be read.
 pub(crate) async fn limits(admin: &Admin, options: &StreamsOptions, layout: &Layout) -> Result<TopicLimits> {
     let sinks = layout.subtopologies.iter().flat_map(|group| &group.sinks);
     let names: BTreeSet<&str> =
@@ -140,9 +146,12 @@ pub(crate) async fn limits(admin: &Admin, options: &StreamsOptions, layout: &Lay
     if names.is_empty() {
         return Ok(TopicLimits::default());
     }
-    // Outside a transaction the broker's own decision can be handled. It applies to the compressed size.
+
+    // Sizes are checked in advance only in transactions, because elsewhere the broker's rejection can be handled. The
+    // broker's limit applies to the compressed size, so the check also needs uncompressed batches.
     let checks_size = options.guarantee == Guarantee::ExactlyOnce
         && options.producer()?.compression == client::Compression::None;
+
     let names = Vec::from_iter(names);
     let described = admin.describe_configs(ResourceType::Topic, &names).await?;
     let limits = names.into_iter().zip(described).filter_map(|(name, entries)| {
@@ -160,7 +169,7 @@ pub(crate) async fn limits(admin: &Admin, options: &StreamsOptions, layout: &Lay
 pub(crate) async fn record_limit(admin: &Admin, options: &StreamsOptions, topic: &str) -> Result<usize> {
     /// The brokers' default, for a topic that does not exist yet or whose configs may not be read.
     const DEFAULT: usize = 1_048_588;
-    /// Above the size of a batch header.
+    /// Room for the batch header, which is smaller than this.
     const MARGIN: usize = 128;
     let configs =
         admin.describe_configs(ResourceType::Topic, &[topic]).await?.into_iter().flatten().flatten();

@@ -1,6 +1,7 @@
 //! Notices changes of an application's topics, by topic id and partition count.
 //!
-//! Invariant: while an instance runs, each topic name stands for one topic. Offsets and state do not apply to another.
+//! Invariant: while an instance runs, each topic name stands for one topic. Offsets and state do not apply to a topic
+//! that was created again under the same name.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +48,7 @@ async fn current_layout(shared: &Shared) -> Result<Layout> {
     Ok(layout)
 }
 
+/// Fails if a required topic was deleted, or if a topic was created again, since the layout `known`.
 fn check_ids(shared: &Shared, known: &Layout, topics: &Described) -> Result<()> {
     let required = topic_creation::required(&shared.topology, shared.application_id());
     for (name, id) in &known.topic_ids {
@@ -60,11 +62,13 @@ fn check_ids(shared: &Shared, known: &Layout, topics: &Described) -> Result<()> 
     Ok(())
 }
 
-/// Checks the topics until the application stops. Stops it if a topic is gone or no longer fits.
+/// Checks the topics until the application stops. Stops the application if a topic is gone or no longer fits the
+/// state.
 pub(super) async fn run(shared: Arc<Shared>) {
     let watch = async {
         loop {
-            // Twice per interval, so that the threads have reacted within it.
+            // The topics are checked twice per interval, so that the threads have reacted to a change within one
+            // interval.
             tokio::time::sleep(shared.options.source_check_interval / 2).await;
             match refresh(&shared).await {
                 Ok(_) => {}

@@ -17,21 +17,23 @@ use crate::error::BoxError;
 const ENTRIES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("entries");
 const OFFSETS: TableDefinition<'_, &str, i64> = TableDefinition::new("offsets");
 const CHANGELOG: &str = "changelog";
-/// Has one row, which the runtime defines. Files of earlier releases lack the table.
+/// The table with the file's origin, as one row whose content the runtime defines. Files of earlier releases lack the
+/// table.
 const ORIGIN: TableDefinition<'_, (), &str> = TableDefinition::new("origin");
 
 /// The page cache size, in bytes.
 const CACHE: usize = 16 * 1024 * 1024;
 
-/// A flush looks for a gap in the file at most once in this many changes, unless the last gap took a run of them.
+/// A flush searches the file for a gap between keys at most once in this many changes, unless the last gap took a run
+/// of new keys.
 const GAP_SEARCH_INTERVAL: usize = 16;
-/// For the key and the value together.
+/// The maximum size of a key and its value together.
 const ENTRY_BYTES_MAX: usize = 2 << 30;
 
 type Snapshot = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
 pub(crate) struct Disk {
-    /// The entries as last written. Opening a read transaction costs more than a lookup.
+    /// A read transaction on the entries as last written. It is kept, because opening one costs more than a lookup.
     snapshot: OnceLock<Snapshot>,
     database: Database,
     /// Changes not yet written to the file.
@@ -76,7 +78,7 @@ impl Disk {
         }
     }
 
-    /// Sets the origin. It becomes durable with the next checkpoint.
+    /// Sets the origin, which becomes durable with the next checkpoint.
     pub(crate) fn set_origin(&mut self, origin: &str) -> Result<(), BoxError> {
         let mut write = self.database.begin_write()?;
         write.set_durability(Durability::None)?;
@@ -104,7 +106,9 @@ impl Disk {
         Ok(self.snapshot.get_or_init(|| entries))
     }
 
-    fn write_down(&mut self, offset: Option<i64>) -> Result<(), BoxError> {
+    /// Writes the buffered changes to the file. With an offset this is a checkpoint; without one, the last checkpoint
+    /// is invalidated.
+    fn write_changes(&mut self, offset: Option<i64>) -> Result<(), BoxError> {
         self.snapshot.take();
         let mut write = self.database.begin_write()?;
         // Only checkpoints need an fsync: anything later is restored from the changelog.
@@ -118,17 +122,20 @@ impl Disk {
             }
         }
         write.commit()?;
+
         self.changes = Changes::default();
         (self.committed, self.ahead) = (offset.or(self.committed), offset.is_none());
         Ok(())
     }
 
+    /// Buffers a change, and flushes the buffer if it is full. The value is the concatenation of its two parts; `None`
+    /// deletes the key.
     pub(super) fn change(&mut self, key: &[u8], value: Option<[&[u8]; 2]>) -> Result<(), BoxError> {
         if key.len() + value.map_or(0, |[head, tail]| head.len() + tail.len()) > ENTRY_BYTES_MAX {
             return Err("an entry is larger than 2 GiB".into());
         }
         self.changes.insert(key, value);
-        if self.changes.is_full() { self.write_down(None) } else { Ok(()) }
+        if self.changes.is_full() { self.write_changes(None) } else { Ok(()) }
     }
 }
 
@@ -136,6 +143,7 @@ impl Disk {
 fn apply(changes: &Changes, entries: &mut Table<'_, &[u8], &[u8]>) -> Result<(), BoxError> {
     let mut changes = changes.all().peekable();
     while let Some(&(first, _)) = changes.peek() {
+        // Insert the changes that fall into the gap before the next stored key.
         let mut cursor = entries.lower_bound_mut(Bound::Included(first))?;
         let (end, mut run) = (cursor.peek_next()?.map(|(key, _)| key.value().to_vec()), 0);
         while let Some((key, value)) = changes.next_if(|(key, _)| end.as_deref().is_none_or(|end| *key < end))
@@ -144,6 +152,8 @@ fn apply(changes: &Changes, entries: &mut Table<'_, &[u8], &[u8]>) -> Result<(),
             run += 1;
         }
         cursor.close()?;
+
+        // After a short run, apply some changes one by one before searching for the next gap.
         for (key, value) in changes.by_ref().take(if run > 2 { 0 } else { GAP_SEARCH_INTERVAL }) {
             match value {
                 Some(value) => drop(entries.insert(key, value)?),
@@ -184,6 +194,7 @@ impl Engine for Disk {
         if !is_range(from, to) {
             return Ok(());
         }
+
         let copy = Bytes::copy_from_slice;
         let mut stored = self.entries()?.range(bounds(from, to))?;
         let mut changed = self.changes.range(from, to);
@@ -193,25 +204,28 @@ impl Engine for Disk {
         };
         let mut next_changed =
             || if order == Order::Ascending { changed.next() } else { changed.next_back() };
+
         let (mut old, mut new) = (next_stored()?, next_changed());
         loop {
-            let first = match (&old, &new) {
+            let ordering = match (&old, &new) {
                 (None, None) => return Ok(()),
                 (Some(_), None) => std::cmp::Ordering::Less,
                 (None, Some(_)) => std::cmp::Ordering::Greater,
                 (Some((old, _)), Some((new, _))) if order == Order::Ascending => old[..].cmp(new),
                 (Some((old, _)), Some((new, _))) => (*new).cmp(&old[..]),
             };
-            if first.is_le() {
+
+            // If both have the same key, both advance, and only the change is visited.
+            if ordering.is_le() {
                 let entry = old.take();
                 old = next_stored()?;
-                if let Some((key, value)) = entry.filter(|_| first.is_lt())
+                if let Some((key, value)) = entry.filter(|_| ordering.is_lt())
                     && !visit(&key, &value)
                 {
                     return Ok(());
                 }
             }
-            if first.is_ge() {
+            if ordering.is_ge() {
                 let entry = new.take();
                 new = next_changed();
                 if let Some((key, Some(value))) = entry
@@ -227,7 +241,7 @@ impl Engine for Disk {
         if self.changes.is_empty() && !self.ahead && self.committed == Some(offset) {
             return Ok(());
         }
-        self.write_down(Some(offset))
+        self.write_changes(Some(offset))
     }
 
     fn committed(&self) -> Option<i64> {

@@ -1,6 +1,6 @@
 //! The timestamped key-value store.
 //!
-//! Changelog: `key → value`, the record's timestamp is the value's.
+//! Changelog: `key → value`. The changelog record's timestamp is the value's timestamp.
 
 use bytes::Bytes;
 use client::Record;
@@ -48,7 +48,8 @@ impl KeyValueStore {
         }
     }
 
-    /// The entries of `[from, to)` in the order of their keys' bytes; values come without their timestamps.
+    /// Visits the entries of `[from, to)` in the order of their keys' bytes. Values are passed without their
+    /// timestamps.
     pub(crate) fn scan(
         &self,
         from: &[u8],

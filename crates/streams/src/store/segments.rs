@@ -25,18 +25,19 @@ pub(super) fn length(retention: i64) -> i64 {
     (retention / 2).max(LENGTH_MIN)
 }
 
-/// Returns the engine key of an entry. Its capacity is exact, so that it becomes `Bytes` without another allocation.
+/// Returns the engine key of an entry. The vector's capacity is exact, so that it becomes `Bytes` without another
+/// allocation.
 pub(super) fn in_segment(segment: i64, key: &[u8]) -> Vec<u8> {
     in_segment_with(segment, key, &[])
 }
 
 pub(super) fn in_segment_with(segment: i64, key: &[u8], suffix: &[u8]) -> Vec<u8> {
-    let mut place = Vec::with_capacity(9 + key.len() + suffix.len());
-    place.push(0);
-    place.extend_from_slice(&segment.to_be_bytes());
-    place.extend_from_slice(key);
-    place.extend_from_slice(suffix);
-    place
+    let mut engine_key = Vec::with_capacity(9 + key.len() + suffix.len());
+    engine_key.push(0);
+    engine_key.extend_from_slice(&segment.to_be_bytes());
+    engine_key.extend_from_slice(key);
+    engine_key.extend_from_slice(suffix);
+    engine_key
 }
 
 /// Returns the first time index key of a time.
@@ -50,8 +51,8 @@ impl Segments {
         let mut present = BTreeSet::<i64>::new();
         loop {
             let (from, mut found) = (in_segment(present.last().map_or(0, |last| last + 1), &[]), None);
-            engine.scan(&from, Some(&[1]), Order::Ascending, &mut |place, _| {
-                found = place[1..].first_chunk().map(|segment| i64::from_be_bytes(*segment));
+            engine.scan(&from, Some(&[1]), Order::Ascending, &mut |engine_key, _| {
+                found = engine_key[1..].first_chunk().map(|segment| i64::from_be_bytes(*segment));
                 false
             })?;
             match found {
@@ -61,6 +62,7 @@ impl Segments {
         }
     }
 
+    /// Returns the segment that holds this time.
     pub(super) fn of(&self, time: i64) -> i64 {
         time / self.length
     }

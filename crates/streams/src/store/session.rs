@@ -18,6 +18,7 @@ use super::{Log, number_from_end};
 use crate::error::BoxError;
 use crate::window_definitions::Window;
 
+/// The length of the end and the start that follow the key.
 const SUFFIX: usize = 16;
 
 pub(crate) struct SessionStore {
@@ -40,6 +41,7 @@ impl SessionStore {
         Ok(Self { log, engine, retention, segments, by_time, time })
     }
 
+    /// Returns the earliest session end that has not expired.
     fn oldest(&self) -> i64 {
         self.time.horizon().saturating_sub(self.retention).saturating_add(1).max(0)
     }
@@ -53,20 +55,23 @@ impl SessionStore {
         value: Option<Bytes>,
         timestamp: i64,
     ) -> Result<(), BoxError> {
-        let full = Bytes::from([key, &session.end.to_be_bytes(), &session.start.to_be_bytes()].concat());
+        let session_key =
+            Bytes::from([key, &session.end.to_be_bytes(), &session.start.to_be_bytes()].concat());
         self.time.advance(session.end);
-        self.restore(&full, value.as_ref())?;
-        self.log.write(outbox, full, value, timestamp);
+        self.restore(&session_key, value.as_ref())?;
+        self.log.write(outbox, session_key, value, timestamp);
         Ok(())
     }
 
     pub(crate) fn restore(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), BoxError> {
         let end = number_from_end(key, SUFFIX)?;
         self.time.latest = self.time.latest.max(end);
+
         // A session that ends exactly at the retention's limit has yet to be emitted.
         let kept_from = (self.oldest() - 1).max(0);
         self.segments.expire(&mut *self.engine, kept_from)?;
-        let place = in_segment(self.segments.of(end), key);
+
+        let engine_key = in_segment(self.segments.of(end), key);
         let index = self.by_time.then(|| {
             let (key, times) = key.split_at(key.len() - SUFFIX);
             [&[1], times, key].concat()
@@ -76,16 +81,17 @@ impl SessionStore {
             Some(value) => {
                 self.segments.add(end);
                 index.map_or(Ok(()), |index| self.engine.put(index.into(), Bytes::new()))?;
-                self.engine.put(place.into(), value.clone())
+                self.engine.put(engine_key.into(), value.clone())
             }
             None => {
                 index.map_or(Ok(()), |index| self.engine.delete(&index))?;
-                self.engine.delete(&place)
+                self.engine.delete(&engine_key)
             }
         }
     }
 
-    /// The sessions of a key that end at `earliest_end` or later and start at `latest_start` or earlier, by their end.
+    /// Returns the sessions of a key that end at `earliest_end` or later and start at `latest_start` or earlier,
+    /// ordered by their end.
     pub(crate) fn find(
         &self,
         key: &[u8],
@@ -98,9 +104,9 @@ impl SessionStore {
             let prefix = in_segment(segment, key);
             let from = [&prefix[..], &earliest_end.to_be_bytes()].concat();
             let to = [&prefix[..], &[0xff]].concat();
-            self.engine.scan(&from, Some(&to), Order::Ascending, &mut |place, value| {
-                if place.len() == prefix.len() + SUFFIX && place.starts_with(&prefix) {
-                    let session = session_of(place);
+            self.engine.scan(&from, Some(&to), Order::Ascending, &mut |engine_key, value| {
+                if engine_key.len() == prefix.len() + SUFFIX && engine_key.starts_with(&prefix) {
+                    let session = session_of(engine_key);
                     if session.start <= latest_start {
                         found.push((session, value.clone()));
                     }
@@ -111,7 +117,7 @@ impl SessionStore {
         Ok(found)
     }
 
-    /// The value of one session.
+    /// Returns the value of one session, unless the session has expired.
     pub(crate) fn get(&self, key: &[u8], session: Window) -> Result<Option<Bytes>, BoxError> {
         if session.end < self.oldest() {
             return Ok(None);
@@ -120,23 +126,24 @@ impl SessionStore {
     }
 
     fn stored(&self, key: &[u8], session: Window) -> Result<Option<Bytes>, BoxError> {
-        let full = [key, &session.end.to_be_bytes(), &session.start.to_be_bytes()].concat();
-        self.engine.get(&in_segment(self.segments.of(session.end), &full))
+        let session_key = [key, &session.end.to_be_bytes(), &session.start.to_be_bytes()].concat();
+        self.engine.get(&in_segment(self.segments.of(session.end), &session_key))
     }
 
     /// Returns all sessions that end in this range, oldest first, with their keys.
     pub(crate) fn ended(&self, from: i64, to: i64) -> Result<Vec<(Bytes, Window, Bytes)>, BoxError> {
         debug_assert!(self.by_time, "the store has an index by time");
-        let place = |end: i64| [&[1][..], &end.to_be_bytes()].concat();
+        let index_prefix = |end: i64| [&[1][..], &end.to_be_bytes()].concat();
         let mut keys = Vec::new();
-        let (from, to) = (place(from), place(to.saturating_add(1)));
-        self.engine.scan(&from, Some(&to), Order::Ascending, &mut |place, _| {
-            keys.push(place.clone());
+        let (from, to) = (index_prefix(from), index_prefix(to.saturating_add(1)));
+        self.engine.scan(&from, Some(&to), Order::Ascending, &mut |index_key, _| {
+            keys.push(index_key.clone());
             true
         })?;
+
         let mut found = Vec::with_capacity(keys.len());
-        for place in keys {
-            let (times, key) = (place.slice(1..1 + SUFFIX), place.slice(1 + SUFFIX..));
+        for index_key in keys {
+            let (times, key) = (index_key.slice(1..1 + SUFFIX), index_key.slice(1 + SUFFIX..));
             let session = session_of(&times);
             if let Some(value) = self.stored(&key, session)? {
                 found.push((key, session, value));

@@ -12,7 +12,7 @@ use crate::error::BoxError;
 pub struct StandaloneStore(Disk);
 
 impl StandaloneStore {
-    /// Discards a file that is unreadable or has another `origin`.
+    /// Opens the store's file. Discards the contents if the file is unreadable or has another `origin`.
     pub fn open(path: &Path, origin: &str) -> Result<Self, BoxError> {
         let (mut disk, _) = Disk::open_or_replace(path)?;
         if disk.origin()?.as_deref() != Some(origin) {
@@ -27,7 +27,7 @@ impl StandaloneStore {
         self.0.get(key)
     }
 
-    /// `None` deletes the key.
+    /// Sets the value of a key; `None` deletes the key.
     pub fn put(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), BoxError> {
         self.0.change(key, value.map(|value| [&[], value]))
     }

@@ -1,7 +1,8 @@
 //! The stream time of a store, which its operators share.
 //!
-//! Invariant: only processing advances it. Restoring does not, because a changelog may be ahead of the committed
-//! offsets: the records after them are processed again, and must find the windows that were open for them.
+//! Invariant: only processing advances the stream time. Restoring does not, because a changelog may be ahead of the
+//! committed offsets: the input records after those offsets are processed again, and must find the windows that were
+//! open for them.
 
 use bytes::Bytes;
 
@@ -9,7 +10,7 @@ use super::engine::Engine;
 use crate::error::BoxError;
 
 /// The reserved engine key of a store's metadata: `latest i64 | sequence i64 | stream time i64 |`. Earlier releases
-/// wrote the first two.
+/// wrote only the first two fields.
 const METADATA: &[u8] = &[2];
 
 #[derive(Clone, Copy, Debug)]
@@ -18,9 +19,9 @@ pub(crate) struct StreamTime {
     pub(crate) now: i64,
     /// The highest window start, session end or version in the store.
     pub(super) latest: i64,
-    /// The time up to which an aggregation has closed its windows. A longer grace period does not lower it.
+    /// The time up to which an aggregation has closed its windows. A longer grace period does not lower this time.
     pub(crate) closed: Option<i64>,
-    /// Whether the record of which final results were emitted is lost, because a tool has set the offsets.
+    /// Whether the time up to which final results were emitted is unknown, because a tool has set the offsets.
     pub(crate) lacks_emit_time: bool,
 }
 

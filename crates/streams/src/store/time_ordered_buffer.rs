@@ -5,7 +5,7 @@
 //! changelog   key → context | prior | old | new | buffer time i64 |        lengths are i32, -1 is none, -2 in old means «as prior»
 //!             context: timestamp i64 | offset i64 | topic | partition i32 | headers: count i32, then key and value of each |
 //! ```
-//! Both are in memory and are restored from the start of their changelog.
+//! Both buffers are in memory and are restored from the start of their changelog.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -54,12 +54,14 @@ impl Waiting {
         self.cause.size() + length(&self.prior) + old + length(&self.new)
     }
 
+    /// Encodes the change and its buffer time as a changelog value.
     fn write(&self, time: i64) -> Bytes {
         let mut out = Vec::with_capacity(self.size() + 40);
         let nullable = |out: &mut Vec<u8>, data: Option<&[u8]>| {
             out.put_i32(data.map_or(-1, |data| data.len() as i32));
             out.put_slice(data.unwrap_or_default());
         };
+
         out.put_i64(self.cause.timestamp);
         out.put_i64(self.cause.offset);
         nullable(&mut out, Some(self.cause.topic.as_bytes()));
@@ -69,6 +71,7 @@ impl Waiting {
             nullable(&mut out, Some(&header.key));
             nullable(&mut out, header.value.as_deref());
         }
+
         nullable(&mut out, self.prior.as_deref());
         match &self.old {
             Some(old) if self.prior.as_ref() == Some(old) => out.put_i32(-2),
@@ -79,6 +82,7 @@ impl Waiting {
         out.into()
     }
 
+    /// Decodes a changelog value into the change and its buffer time.
     fn read(bytes: &Bytes) -> Result<(Self, i64), BoxError> {
         let mut bytes = bytes.clone();
         let (timestamp, offset) = (bytes.try_get_i64()?, bytes.try_get_i64()?);
@@ -91,6 +95,7 @@ impl Waiting {
         }
         let topic = std::str::from_utf8(&topic)?.into();
         let cause = Cause { timestamp, offset, topic, partition, headers };
+
         let prior = nullable(&mut bytes)?;
         let old = match bytes.try_get_i32()? {
             -2 => prior.clone(),
@@ -117,7 +122,7 @@ fn sized(bytes: &mut Bytes, length: i32) -> Result<Option<Bytes>, BoxError> {
 /// The buffer of `suppress`: one change per key, ordered by the time of the key's first buffered change.
 pub(crate) struct SuppressBuffer {
     pub(crate) log: Log,
-    places: HashMap<Bytes, i64>,
+    buffer_times: HashMap<Bytes, i64>,
     waiting: BTreeMap<(i64, Bytes), Waiting>,
     size: usize,
     /// The keys not yet written to the changelog.
@@ -130,20 +135,23 @@ const VERSION: &[u8] = &[3];
 
 impl SuppressBuffer {
     pub(crate) fn new(log: Log) -> Self {
-        let (places, waiting, dirty) = Default::default();
-        Self { log, places, waiting, size: 0, dirty, time: StreamTime::default() }
+        let (buffer_times, waiting, dirty) = Default::default();
+        Self { log, buffer_times, waiting, size: 0, dirty, time: StreamTime::default() }
     }
 
     pub(crate) fn put(&mut self, time: i64, key: Bytes, mut change: Waiting) {
-        if let Some(before) = self.places.get(&key).and_then(|time| self.waiting.get(&(*time, key.clone()))) {
+        if let Some(before) =
+            self.buffer_times.get(&key).and_then(|time| self.waiting.get(&(*time, key.clone())))
+        {
             change.prior.clone_from(&before.prior);
         }
         self.dirty.insert(key.clone());
-        self.place(time, key, change);
+        self.insert(time, key, change);
     }
 
-    fn place(&mut self, time: i64, key: Bytes, change: Waiting) {
-        let time = *self.places.entry(key.clone()).or_insert(time);
+    /// Adds or replaces a key's change. A key keeps the buffer time of its first change.
+    fn insert(&mut self, time: i64, key: Bytes, change: Waiting) {
+        let time = *self.buffer_times.entry(key.clone()).or_insert(time);
         let cost = 8 + key.len();
         self.size += cost + change.size();
         if let Some(before) = self.waiting.insert((time, key), change) {
@@ -153,7 +161,7 @@ impl SuppressBuffer {
 
     /// Returns the value that table lookups see while the key's change is buffered.
     pub(crate) fn prior(&self, key: &Bytes) -> Option<Option<&Bytes>> {
-        let time = self.places.get(key)?;
+        let time = self.buffer_times.get(key)?;
         self.waiting.get(&(*time, key.clone())).map(|waiting| waiting.prior.as_ref())
     }
 
@@ -161,7 +169,7 @@ impl SuppressBuffer {
         self.waiting.len()
     }
 
-    /// Bytes in memory, as Kafka counts them.
+    /// Returns the buffer's size in bytes, as Kafka Streams counts them.
     pub(crate) fn size(&self) -> usize {
         self.size
     }
@@ -174,15 +182,16 @@ impl SuppressBuffer {
     /// Removes and returns the oldest change.
     pub(crate) fn pop(&mut self) -> Option<(Bytes, Waiting)> {
         let ((_, key), change) = self.waiting.pop_first()?;
-        self.places.remove(&key);
+        self.buffer_times.remove(&key);
         self.size -= 8 + key.len() + change.size();
         self.dirty.insert(key.clone());
         Some((key, change))
     }
 
+    /// Writes a changelog record for each key that has changed since the last flush.
     pub(crate) fn flush(&mut self, outbox: &mut Vec<Record>) {
         for key in std::mem::take(&mut self.dirty) {
-            let time = self.places.get(&key).copied();
+            let time = self.buffer_times.get(&key).copied();
             let waiting = time.and_then(|time| Some((time, self.waiting.get(&(time, key.clone()))?)));
             let headers = waiting.map(|_| RecordHeader::new("v", VERSION)).into_iter().collect();
             let value = waiting.map(|(time, change)| change.write(time));
@@ -195,10 +204,10 @@ impl SuppressBuffer {
             Some(value) => {
                 let (change, time) = Waiting::read(value)?;
                 self.time.latest = self.time.latest.max(change.cause.timestamp);
-                self.place(time, key.clone(), change);
+                self.insert(time, key.clone(), change);
             }
             None => {
-                if let Some(time) = self.places.remove(key)
+                if let Some(time) = self.buffer_times.remove(key)
                     && let Some(change) = self.waiting.remove(&(time, key.clone()))
                 {
                     self.size -= 8 + key.len() + change.size();
@@ -230,26 +239,27 @@ impl WaitingBuffer {
             return false;
         }
         self.time.advance(time);
+
         self.sequence = (self.sequence + 1) & i32::MAX;
         // Kafka's time-first window key: 0 | time | key | sequence.
-        let place = [&[0][..], &time.to_be_bytes(), key, &self.sequence.to_be_bytes()].concat();
-        let place = Bytes::from(place);
+        let store_key = [&[0][..], &time.to_be_bytes(), key, &self.sequence.to_be_bytes()].concat();
+        let store_key = Bytes::from(store_key);
         let waiting = Waiting { cause, prior: None, old: None, new: Some(value) };
-        self.log.write_with(outbox, place.clone(), Some(waiting.write(0)), None, Vec::new());
-        self.waiting.insert(place, waiting);
+        self.log.write_with(outbox, store_key.clone(), Some(waiting.write(0)), None, Vec::new());
+        self.waiting.insert(store_key, waiting);
         true
     }
 
     /// Removes and returns the next record whose grace period has passed, with its key.
     pub(crate) fn pop(&mut self, outbox: &mut Vec<Record>) -> Option<(Bytes, Waiting)> {
-        let (place, waiting) = self.waiting.first_key_value()?;
+        let (store_key, waiting) = self.waiting.first_key_value()?;
         if waiting.cause.timestamp > self.time.now.saturating_sub(self.grace) {
             return None;
         }
-        let place = place.clone();
-        let waiting = self.waiting.remove(&place)?;
-        self.log.write_with(outbox, place.clone(), None, None, Vec::new());
-        Some((place.slice(9..place.len() - 4), waiting))
+        let store_key = store_key.clone();
+        let waiting = self.waiting.remove(&store_key)?;
+        self.log.write_with(outbox, store_key.clone(), None, None, Vec::new());
+        Some((store_key.slice(9..store_key.len() - 4), waiting))
     }
 
     pub(crate) fn restore(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), BoxError> {

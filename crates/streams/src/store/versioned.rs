@@ -70,32 +70,44 @@ impl VersionedStore {
 
     fn write(&mut self, key: &Bytes, value: Option<&Bytes>, timestamp: i64) -> Result<Put, BoxError> {
         self.time.latest = self.time.latest.max(timestamp);
-        let place = at(key, timestamp);
-        let mut newer = false;
-        let behind = at(key, timestamp.saturating_add(1));
-        self.engine.scan(&behind, Some(&at(key, i64::MAX)), Order::Ascending, &mut |_, _| {
-            newer = true;
-            false
-        })?;
+        let engine_key = version_key(key, timestamp);
+
+        let mut has_newer_version = false;
+        let next_version = version_key(key, timestamp.saturating_add(1));
+        self.engine.scan(
+            &next_version,
+            Some(&version_key(key, i64::MAX)),
+            Order::Ascending,
+            &mut |_, _| {
+                has_newer_version = true;
+                false
+            },
+        )?;
+
         let stored = value.map_or_else(|| vec![0], |value| [&[1][..], value].concat());
-        self.engine.put(place.into(), stored.into())?;
-        self.forget(key)?;
-        Ok(if newer { Put::Older } else { Put::Latest })
+        self.engine.put(engine_key.into(), stored.into())?;
+        self.delete_superseded(key)?;
+        Ok(if has_newer_version { Put::Older } else { Put::Latest })
     }
 
     /// Deletes the versions that were superseded before the history retention starts. No lookup can return
     /// them.
-    fn forget(&mut self, key: &Bytes) -> Result<(), BoxError> {
+    fn delete_superseded(&mut self, key: &Bytes) -> Result<(), BoxError> {
         let begin = self.oldest();
         let mut valid = None;
-        self.engine.scan(&at(key, 0), Some(&at(key, begin.max(0))), Order::Descending, &mut |place, _| {
-            valid = Some(place.clone());
-            false
-        })?;
-        valid.map_or(Ok(()), |valid| self.engine.delete_range(&at(key, 0), Some(&valid)))
+        self.engine.scan(
+            &version_key(key, 0),
+            Some(&version_key(key, begin.max(0))),
+            Order::Descending,
+            &mut |engine_key, _| {
+                valid = Some(engine_key.clone());
+                false
+            },
+        )?;
+        valid.map_or(Ok(()), |valid| self.engine.delete_range(&version_key(key, 0), Some(&valid)))
     }
 
-    /// The newest value.
+    /// Returns the latest value of a key, and its timestamp.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<(Bytes, i64)>, BoxError> {
         self.valid_at(key, i64::MAX - 1)
     }
@@ -111,24 +123,25 @@ impl VersionedStore {
 
     fn valid_at(&self, key: &[u8], timestamp: i64) -> Result<Option<(Bytes, i64)>, BoxError> {
         let mut found = None;
-        let to = at(key, timestamp.saturating_add(1));
-        self.engine.scan(&at(key, 0), Some(&to), Order::Descending, &mut |place, value| {
-            found = Some((place.clone(), value.clone()));
+        let to = version_key(key, timestamp.saturating_add(1));
+        self.engine.scan(&version_key(key, 0), Some(&to), Order::Descending, &mut |engine_key, value| {
+            found = Some((engine_key.clone(), value.clone()));
             false
         })?;
         match found {
-            Some((place, value)) if value.first() == Some(&1) => {
-                Ok(Some((value.slice(1..), number_from_end(&place, 8)?)))
+            Some((engine_key, value)) if value.first() == Some(&1) => {
+                Ok(Some((value.slice(1..), number_from_end(&engine_key, 8)?)))
             }
             _ => Ok(None),
         }
     }
 }
 
-fn at(key: &[u8], timestamp: i64) -> Vec<u8> {
-    let mut place = Vec::with_capacity(12 + key.len());
-    place.extend_from_slice(&(key.len() as u32).to_be_bytes());
-    place.extend_from_slice(key);
-    place.extend_from_slice(&timestamp.to_be_bytes());
-    place
+/// Returns the engine key of a key's version.
+fn version_key(key: &[u8], timestamp: i64) -> Vec<u8> {
+    let mut engine_key = Vec::with_capacity(12 + key.len());
+    engine_key.extend_from_slice(&(key.len() as u32).to_be_bytes());
+    engine_key.extend_from_slice(key);
+    engine_key.extend_from_slice(&timestamp.to_be_bytes());
+    engine_key
 }

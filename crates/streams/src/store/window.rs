@@ -21,6 +21,7 @@ use super::stream_time::StreamTime;
 use super::{Log, into_unstamped, number_from_end, unstamped};
 use crate::error::BoxError;
 
+/// The length of the window start and the sequence number that follow the key.
 const SUFFIX: usize = 12;
 
 fn suffix(start: i64, sequence: [u8; 4]) -> [u8; SUFFIX] {
@@ -42,7 +43,7 @@ pub(crate) struct WindowStore {
 }
 
 /// A window's value, with its timestamp.
-pub(crate) struct InWindow {
+pub(crate) struct WindowEntry {
     pub(crate) start: i64,
     pub(crate) value: Bytes,
     pub(crate) timestamp: i64,
@@ -93,16 +94,17 @@ impl WindowStore {
         if self.duplicates {
             self.sequence = (self.sequence + 1) & i32::MAX;
         }
-        let mut full = Vec::with_capacity(key.len() + SUFFIX);
-        full.extend_from_slice(key);
-        full.extend_from_slice(&start.to_be_bytes());
-        full.extend_from_slice(&self.sequence.to_be_bytes());
-        let full = Bytes::from(full);
+        let mut window_key = Vec::with_capacity(key.len() + SUFFIX);
+        window_key.extend_from_slice(key);
+        window_key.extend_from_slice(&start.to_be_bytes());
+        window_key.extend_from_slice(&self.sequence.to_be_bytes());
+        let window_key = Bytes::from(window_key);
+
         let changes_nothing = self.duplicates && value.is_none();
         self.time.advance(start);
-        let kept = changes_nothing || self.write(&full, start, value.as_ref(), timestamp)?;
+        let kept = changes_nothing || self.write(&window_key, start, value.as_ref(), timestamp)?;
         if kept {
-            self.log.write(outbox, full, value, timestamp);
+            self.log.write(outbox, window_key, value, timestamp);
         }
         Ok(kept)
     }
@@ -121,6 +123,7 @@ impl WindowStore {
         self.write(key, start, value, timestamp).map(drop)
     }
 
+    /// Writes a window to the engine, and deletes expired segments. Returns `false` if the window itself has expired.
     fn write(
         &mut self,
         key: &Bytes,
@@ -134,99 +137,110 @@ impl WindowStore {
         if start < oldest {
             return Ok(false);
         }
-        let place = in_segment(self.segments.of(start), key);
+
+        let engine_key = in_segment(self.segments.of(start), key);
         let index = self.by_time.then(|| time_first(key, start));
         match value {
             Some(value) => {
                 self.segments.add(start);
-                self.engine.put_stamped(&place, timestamp, value)?;
+                self.engine.put_stamped(&engine_key, timestamp, value)?;
                 index.map_or(Ok(()), |index| self.engine.put(index.into(), Bytes::new()))?;
             }
             None => {
-                self.engine.delete(&place)?;
+                self.engine.delete(&engine_key)?;
                 index.map_or(Ok(()), |index| self.engine.delete(&index))?;
             }
         }
         Ok(true)
     }
 
-    /// The value of one window.
+    /// Returns the value and the timestamp of one window, unless the window has expired.
     pub(crate) fn fetch_one(&self, key: &[u8], start: i64) -> Result<Option<(Bytes, i64)>, BoxError> {
         if start < self.oldest() {
             return Ok(None);
         }
-        let full = in_segment_with(self.segments.of(start), key, &suffix(start, [0; 4]));
-        self.engine.get(&full)?.map(into_unstamped).transpose()
+        let window_key = in_segment_with(self.segments.of(start), key, &suffix(start, [0; 4]));
+        self.engine.get(&window_key)?.map(into_unstamped).transpose()
     }
 
-    /// The windows of a key that start in this span of time.
+    /// Returns the windows of a key that start in this span of time.
     pub(crate) fn fetch(
         &self,
         key: &[u8],
         starts: RangeInclusive<i64>,
         order: Order,
-    ) -> Result<Vec<InWindow>, BoxError> {
+    ) -> Result<Vec<WindowEntry>, BoxError> {
         let (first, last) = ((*starts.start()).max(self.oldest()), *starts.end());
         let mut found = Vec::new();
         let mut segments = self.segments.between(first, last);
         while let Some(segment) =
             if order == Order::Ascending { segments.next() } else { segments.next_back() }
         {
-            let with = |start, sequence| in_segment_with(segment, key, &suffix(start, sequence));
-            let (from, to) = (with(first, [0; 4]), with(last, [0xff; 4]));
+            let bound = |start, sequence| in_segment_with(segment, key, &suffix(start, sequence));
+            let (from, to) = (bound(first, [0; 4]), bound(last, [0xff; 4]));
             let prefix = &from[..from.len() - SUFFIX];
-            let mut bad = None;
-            self.engine.scan(&from, Some(&to), order, &mut |place, value| {
+
+            let mut failure = None;
+            self.engine.scan(&from, Some(&to), order, &mut |engine_key, value| {
                 // The range may include longer keys with the same prefix.
-                if place.len() == prefix.len() + SUFFIX && place.starts_with(prefix) {
-                    let entry = number_from_end(place, SUFFIX)
+                if engine_key.len() == prefix.len() + SUFFIX && engine_key.starts_with(prefix) {
+                    let entry = number_from_end(engine_key, SUFFIX)
                         .and_then(|start| unstamped(value).map(|(value, at)| (start, value, at)));
                     match entry {
-                        Ok((start, value, timestamp)) => found.push(InWindow { start, value, timestamp }),
-                        Err(error) => bad = Some(error),
+                        Ok((start, value, timestamp)) => found.push(WindowEntry { start, value, timestamp }),
+                        Err(error) => failure = Some(error),
                     }
                 }
-                bad.is_none()
+                failure.is_none()
             })?;
-            bad.map_or(Ok(()), Err)?;
+            failure.map_or(Ok(()), Err)?;
         }
         Ok(found)
     }
 
-    /// All windows that start in this span of time, oldest first, each with its key.
-    pub(crate) fn fetch_all(&self, starts: RangeInclusive<i64>) -> Result<Vec<(Bytes, InWindow)>, BoxError> {
+    /// Returns all windows that start in this span of time, oldest first, each with its key.
+    pub(crate) fn fetch_all(
+        &self,
+        starts: RangeInclusive<i64>,
+    ) -> Result<Vec<(Bytes, WindowEntry)>, BoxError> {
         debug_assert!(self.by_time, "the store has an index by time");
         let first = (*starts.start()).max(self.oldest());
         let mut keys = Vec::new();
         let (from, to) = (index_prefix(first), index_prefix(starts.end().saturating_add(1)));
-        self.engine.scan(&from, Some(&to), Order::Ascending, &mut |place, _| {
-            keys.push(place.clone());
+        self.engine.scan(&from, Some(&to), Order::Ascending, &mut |engine_key, _| {
+            keys.push(engine_key.clone());
             true
         })?;
+
         let mut found = Vec::with_capacity(keys.len());
-        for place in keys {
-            let start = i64::from_be_bytes(*place[1..].first_chunk().ok_or("an index entry without a time")?);
-            let key = place.slice(9..place.len() - 4);
+        for engine_key in keys {
+            let start =
+                i64::from_be_bytes(*engine_key[1..].first_chunk().ok_or("an index entry without a time")?);
+            let key = engine_key.slice(9..engine_key.len() - 4);
             if let Some((value, timestamp)) = self.fetch_one(&key, start)? {
-                found.push((key, InWindow { start, value, timestamp }));
+                found.push((key, WindowEntry { start, value, timestamp }));
             }
         }
         Ok(found)
     }
 
-    /// All windows that are still kept, by segment and key.
-    pub(crate) fn all(&self) -> Result<Vec<(Bytes, InWindow)>, BoxError> {
-        let mut places = Vec::new();
-        self.engine.scan(&[0], Some(&[1]), Order::Ascending, &mut |place, value| {
-            places.push((place.clone(), value.clone()));
+    /// Returns all windows that have not expired, ordered by segment and key.
+    pub(crate) fn all(&self) -> Result<Vec<(Bytes, WindowEntry)>, BoxError> {
+        let mut entries = Vec::new();
+        self.engine.scan(&[0], Some(&[1]), Order::Ascending, &mut |engine_key, value| {
+            entries.push((engine_key.clone(), value.clone()));
             true
         })?;
-        let mut found = Vec::with_capacity(places.len());
-        for (place, value) in places {
-            let start = number_from_end(&place, SUFFIX)?;
+
+        let mut found = Vec::with_capacity(entries.len());
+        for (engine_key, value) in entries {
+            let start = number_from_end(&engine_key, SUFFIX)?;
             if start >= self.oldest() {
                 let (value, timestamp) = unstamped(&value)?;
-                found.push((place.slice(9..place.len() - SUFFIX), InWindow { start, value, timestamp }));
+                found.push((
+                    engine_key.slice(9..engine_key.len() - SUFFIX),
+                    WindowEntry { start, value, timestamp },
+                ));
             }
         }
         Ok(found)
@@ -235,8 +249,8 @@ impl WindowStore {
 
 /// Converts `key | start | sequence |` to its time index key.
 fn time_first(key: &[u8], start: i64) -> Vec<u8> {
-    let mut place = index_prefix(start);
-    place.extend_from_slice(&key[..key.len() - SUFFIX]);
-    place.extend_from_slice(&key[key.len() - 4..]);
-    place
+    let mut engine_key = index_prefix(start);
+    engine_key.extend_from_slice(&key[..key.len() - SUFFIX]);
+    engine_key.extend_from_slice(&key[key.len() - 4..]);
+    engine_key
 }

@@ -3,8 +3,8 @@
 //! ```text
 //! entry   key length u32 | value length u32, or all ones for a deletion | key | value
 //! ```
-//! Entries are packed into one allocation, and found through a hash table. Ordering costs more, so a sorted index replaces that
-//! only from the first scan until the next flush.
+//! Entries are packed into one allocation, and found through a hash table. Keeping them ordered costs more, so a
+//! sorted index replaces the hash table only from the first scan until the next flush.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -42,7 +42,7 @@ pub(super) struct Changes {
     /// The hash and the position of each entry, until `in_order` is set.
     by_key: HashTable<(u32, u32)>,
     in_order: OnceLock<BTreeMap<SortedKey, u32>>,
-    /// Its part of [`TOTAL_BYTES`].
+    /// This buffer's part of [`TOTAL_BYTES`].
     reported: usize,
 }
 
@@ -58,7 +58,7 @@ fn size((key, value): Change<'_>) -> usize {
     HEADER + key.len() + value.map_or(0, <[u8]>::len)
 }
 
-/// The table uses the lowest and the highest bits of a hash.
+/// Repeats a 32-bit hash in both halves, because the hash table uses the lowest and the highest bits of a hash.
 fn widened(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }
@@ -68,25 +68,27 @@ impl Changes {
         self.entries.is_empty()
     }
 
-    /// Whether it should be flushed now, to bound memory.
+    /// Returns whether the buffer should be flushed now, to bound memory.
     pub(super) fn is_full(&self) -> bool {
         self.reported >= OWN_BYTES.1
             || self.reported >= OWN_BYTES.0 && TOTAL_BYTES.load(Ordering::Relaxed) >= SHARED_BYTES
     }
 
+    /// Returns a key's change, if there is one. The inner `None` is a deletion.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         let position = match self.in_order.get() {
             Some(index) => *index.get(key)?,
             None => {
                 let hash = self.hasher.hash_one(key) as u32;
-                let is_it = |slot: &(u32, u32)| slot.0 == hash && read(&self.entries, slot.1).0 == key;
-                self.by_key.find(widened(hash), is_it)?.1
+                let has_key = |slot: &(u32, u32)| slot.0 == hash && read(&self.entries, slot.1).0 == key;
+                self.by_key.find(widened(hash), has_key)?.1
             }
         };
         Some(read(&self.entries, position).1)
     }
 
-    /// The value is the concatenation of its parts. It must be shorter than 2 GiB, like the key.
+    /// Adds a change; `None` is a deletion. The value is the concatenation of its parts. The key and the value must
+    /// each be shorter than 2 GiB.
     pub(super) fn insert(&mut self, key: &[u8], value: Option<[&[u8]; 2]>) {
         let end = u32::try_from(self.entries.len()).expect("a full buffer is flushed");
         let position = match self.in_order.get_mut() {
@@ -96,11 +98,13 @@ impl Changes {
             }
             None => {
                 let hash = self.hasher.hash_one(key) as u32;
-                let is_it = |slot: &(u32, u32)| slot.0 == hash && read(&self.entries, slot.1).0 == key;
-                let entry = self.by_key.entry(widened(hash), is_it, |slot| widened(slot.0));
+                let has_key = |slot: &(u32, u32)| slot.0 == hash && read(&self.entries, slot.1).0 == key;
+                let entry = self.by_key.entry(widened(hash), has_key, |slot| widened(slot.0));
                 &mut entry.or_insert((hash, end)).into_mut().1
             }
         };
+
+        // A value of the same length is overwritten in place. Otherwise the old entry becomes garbage.
         let length = value.map(|[head, tail]| head.len() + tail.len());
         let [head, tail] = value.unwrap_or_default();
         if *position != end {
@@ -111,19 +115,23 @@ impl Changes {
                 first.copy_from_slice(head);
                 return rest[..tail.len()].copy_from_slice(tail);
             }
-            (self.garbage, *position) = (self.garbage + size(old), end);
+            self.garbage += size(old);
+            *position = end;
         }
+
         let lengths =
             [key.len() as u32, length.map_or(DELETED, |length| length as u32)].map(u32::to_le_bytes);
         [lengths.as_flattened(), key, head, tail]
             .into_iter()
             .for_each(|part| self.entries.extend_from_slice(part));
+
         if self.garbage > STEP_BYTES.max(self.entries.len() / 2) {
             self.compact();
         }
         self.report_size();
     }
 
+    /// Copies the live entries into a new allocation, without the garbage.
     fn compact(&mut self) {
         let old = std::mem::take(&mut self.entries);
         self.garbage = 0;
@@ -166,19 +174,23 @@ impl Changes {
         positions.map(|position| read(&self.entries, position))
     }
 
-    /// Sorts the hash table's positions by key. Most comparisons need only a copy of the bytes after the common prefix, which spares
-    /// them a cache miss.
+    /// Sorts the hash table's positions by key. Most comparisons need only a copy of the key's bytes after the common
+    /// prefix, which spares them a cache miss.
     fn sorted(&self) -> impl Iterator<Item = u32> + use<> {
         let key = |position: u32| read(&self.entries, position).0;
         let mut positions: Vec<_> = self.by_key.iter().map(|slot| slot.1).collect();
-        // The entries are then read sequentially.
+        // Sorting the positions first makes the following passes read the entries sequentially.
         positions.sort_unstable();
-        // The reserved keys of a store are short, and would leave no common prefix.
+
+        // Find the keys' common prefix. A store's reserved keys are ignored, because they are short and would leave no
+        // prefix.
         let mut long_keys = positions.iter().map(|position| key(*position)).filter(|key| key.len() > 1);
         let first = long_keys.next().unwrap_or_default();
         let prefix = long_keys.fold(first, |prefix, key| {
-            &prefix[..key.iter().zip(prefix).take_while(|(one, other)| one == other).count()]
+            &prefix[..key.iter().zip(prefix).take_while(|(left, right)| left == right).count()]
         });
+
+        // Pack the 12 key bytes after the prefix and the position into one number, and sort by that.
         let with_head = |position: u32| {
             let mut head = [0; 12];
             match key(position).strip_prefix(prefix) {
@@ -191,7 +203,9 @@ impl Changes {
         };
         let mut heads: Vec<u128> = positions.into_iter().map(with_head).collect();
         heads.sort_unstable();
-        for equal in heads.chunk_by_mut(|one, other| one >> 32 == other >> 32) {
+
+        // Keys whose 12 bytes are equal are compared in full.
+        for equal in heads.chunk_by_mut(|left, right| left >> 32 == right >> 32) {
             equal.sort_unstable_by_key(|head| key(*head as u32));
         }
         heads.into_iter().map(|head| head as u32)

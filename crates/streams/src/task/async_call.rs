@@ -91,6 +91,8 @@ impl Call {
                 let future = match &executor.runtime {
                     Some(runtime) => Some(runtime.spawn(run).abort_handle()),
                     None => {
+                        // The call runs to its end on another thread, because this thread may already be inside a
+                        // runtime.
                         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                         let _ =
                             std::thread::spawn(move || runtime.map(|runtime| runtime.block_on(run))).join();

@@ -1,4 +1,5 @@
-//! Runs a task that has async operators: several records are under way, with the results of one at a time.
+//! Runs a task that has async operators. Several records are under way at once, and the results equal those of
+//! processing one at a time.
 //!
 //! ```text
 //! admit, in event-time order ──► queue of a source ──► step ──► queue of calls ──► step ──► outbox
@@ -22,7 +23,8 @@ use crate::processor_node::Context;
 /// The most admitted records that wait to be read.
 const UNREAD_MAX: usize = 1000;
 
-/// The most records that are admitted behind the oldest pending one. Most of them have been filtered out.
+/// The most records that may be admitted behind the oldest pending record. Most such records have already been
+/// filtered out.
 const UNCOMMITTABLE_MAX: usize = 100_000;
 
 /// A record's place in the pipeline.
@@ -33,12 +35,13 @@ pub(crate) struct Order {
     pub(crate) stream_time: i64,
     /// Whether the record stems from an input, so that a restart would repeat it.
     is_admitted: bool,
-    /// The wall-clock time of its admission.
+    /// The wall-clock time at which the record was admitted.
     admitted_at: i64,
 }
 
 impl Order {
-    /// Of a record that was not admitted: a punctuation, a cached record, or one of a task without a pipeline.
+    /// The order of a record that was not admitted: a punctuation, a cached record, or a record of a task without a
+    /// pipeline.
     pub(super) const NONE: Self =
         Self { sequence: 0, stream_time: i64::MAX, is_admitted: false, admitted_at: 0 };
 }
@@ -56,7 +59,7 @@ enum Work {
 #[derive(Default)]
 pub(crate) struct Pipeline {
     entries: Vec<Entry>,
-    /// One for each entry.
+    /// The pending records of each entry.
     queues: Vec<VecDeque<Pending>>,
     /// The sequence number of the last admitted record.
     last: u64,
@@ -89,6 +92,7 @@ pub(crate) enum Step {
 }
 
 impl Pipeline {
+    /// Returns the sequence number of an entry's first record, or `u64::MAX` if the entry has none.
     fn front(&self, entry: usize) -> u64 {
         self.queues[entry].front().map_or(u64::MAX, |pending| pending.record.order.sequence)
     }
@@ -108,10 +112,11 @@ impl Pipeline {
         let is_full = |call: &usize| Some(self.queues[*call].len()) >= self.entries[*call].concurrency;
         let unfinished = || {
             let older = |queue: &VecDeque<Pending>| {
-                queue.partition_point(|one| one.record.order.sequence <= sequence)
+                queue.partition_point(|pending| pending.record.order.sequence <= sequence)
             };
             self.queues.iter().map(older).sum::<usize>()
         };
+
         // The parts of one input record proceed in node order.
         sequence <= limits.through.min(u64::MAX - 1)
             && entry.waits_for.iter().all(|other| (sequence, index) < (self.front(*other), *other))
@@ -129,22 +134,25 @@ impl Context<'_> {
         let Some(index) = pipeline.entries.iter().position(|entry| entry.node == self.node) else {
             return call.forward(self);
         };
+
         if !record.order.is_admitted {
-            // No input record would repeat this call after a restart, so the next commit waits for it. It does not
-            // wait for the admitted records that are still unread.
+            // No input record would repeat this call after a restart, so the next commit waits for the call. That
+            // commit does not wait for the admitted records that are still unread.
             if record.order.sequence == Order::NONE.sequence {
                 record.order =
                     Order { sequence: pipeline.last_read, admitted_at: self.state.now, ..record.order };
             }
             pipeline.effects_through = pipeline.effects_through.max(record.order.sequence);
         }
+
         let queue = &mut pipeline.queues[index];
         // The call of a punctuation may be queued already, although older records had yet to arrive here.
-        let place = queue.partition_point(|pending| pending.record.order.sequence <= record.order.sequence);
-        if Some(place) < pipeline.entries[index].concurrency {
+        let index_in_queue =
+            queue.partition_point(|pending| pending.record.order.sequence <= record.order.sequence);
+        if Some(index_in_queue) < pipeline.entries[index].concurrency {
             call.start(&self.state.executor);
         }
-        queue.insert(place, Pending { record, work: Work::Forward(call) });
+        queue.insert(index_in_queue, Pending { record, work: Work::Forward(call) });
         Ok(())
     }
 }
@@ -181,14 +189,20 @@ impl Task {
     /// Moves the head record with the lowest timestamp into the pipeline. `sequence` increases across a thread's tasks.
     pub(crate) fn admit(&mut self, now: i64, sequence: u64) -> Result<()> {
         self.state.now = now;
-        let Some((place, partition_time, timestamp, input)) = self.take_head()? else { return Ok(()) };
+        let Some((queue_index, partition_time, timestamp, input)) = self.take_head()? else { return Ok(()) };
         let pipeline = &mut self.state.pipeline;
         assert!(sequence > pipeline.last, "records are admitted in order");
-        (pipeline.last, pipeline.stream_time) = (sequence, pipeline.stream_time.max(timestamp));
-        pipeline.admitted.push_back((sequence, place, Position { offset: input.offset, partition_time }));
+        pipeline.last = sequence;
+        pipeline.stream_time = pipeline.stream_time.max(timestamp);
+        pipeline.admitted.push_back((
+            sequence,
+            queue_index,
+            Position { offset: input.offset, partition_time },
+        ));
+
         let order =
             Order { sequence, stream_time: pipeline.stream_time, is_admitted: true, admitted_at: now };
-        let source = pipeline.entries.iter().position(|entry| entry.node == self.queues[place].source);
+        let source = pipeline.entries.iter().position(|entry| entry.node == self.queues[queue_index].source);
         let pending =
             Pending { record: Current { order, ..current(&input, timestamp) }, work: Work::Read(input) };
         pipeline.queues[source.expect("every source is an entry")].push_back(pending);
@@ -211,12 +225,15 @@ impl Task {
             }
         }
         let Some(index) = next else { return Ok(None) };
+
+        // Removing the record makes room for one more call in flight.
         let Entry { node, concurrency, has_effects, .. } = pipeline.entries[index];
         let Pending { record, work } = pipeline.queues[index].pop_front().expect("the entry has a record");
-        let promoted = concurrency.and_then(|most| pipeline.queues[index].get_mut(most - 1));
+        let promoted = concurrency.and_then(|limit| pipeline.queues[index].get_mut(limit - 1));
         if let Some(Pending { work: Work::Forward(call), .. }) = promoted {
             call.start(&self.state.executor);
         }
+
         let (sequence, written) = (record.order.sequence, self.state.outbox.len());
         pipeline.last_read = pipeline.last_read.max(sequence);
         self.state.record = record;
@@ -227,11 +244,13 @@ impl Task {
                 Step::Forwarded
             }
         };
+
         let pipeline = &mut self.state.pipeline;
         // A dead letter is an effect too.
         if has_effects || self.state.outbox.len() > written {
             pipeline.effects_through = sequence.max(pipeline.effects_through);
         }
+
         let oldest = pipeline.oldest();
         while pipeline.admitted.pop_front_if(|(sequence, ..)| *sequence < oldest).is_some() {}
         if !self.has_pending() {
@@ -266,6 +285,6 @@ impl Task {
             Work::Forward(call) => (call.timestamp, record.order.admitted_at),
         };
         let fronts = self.state.pipeline.queues.iter().filter_map(VecDeque::front).map(times);
-        fronts.reduce(|one, other| (one.0.min(other.0), one.1.min(other.1)))
+        fronts.reduce(|left, right| (left.0.min(right.0), left.1.min(right.1)))
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the parts of a task that can overtake each other without changing a result. Pure.
+//! Finds the parts of a task that can overtake each other without changing a result. This module does no I/O.
 //!
 //! Async operators cut a task into segments. A segment starts at an entry, which is a source or the result of an async
 //! operator, and runs depth first up to and including the next async operators.
@@ -33,9 +33,11 @@ pub(super) struct Entry {
 /// A call blocks its thread if the rest of its record's segment meets its result: that part must run after the result.
 pub(super) fn entries(plan: &Plan, mut concurrency: Vec<Option<usize>>) -> Vec<Entry> {
     let resources = |nodes: &BTreeSet<usize>| -> BTreeSet<Resource> {
-        let of = |node: &usize| plan.resources[*node].iter().cloned().chain([Resource::Node(*node)]);
-        nodes.iter().flat_map(of).collect()
+        let resources_of =
+            |node: &usize| plan.resources[*node].iter().cloned().chain([Resource::Node(*node)]);
+        nodes.iter().flat_map(resources_of).collect()
     };
+
     loop {
         let is_async = |node: usize| concurrency[node].is_some();
         let starts: Vec<usize> =
@@ -47,6 +49,9 @@ pub(super) fn entries(plan: &Plan, mut concurrency: Vec<Option<usize>>) -> Vec<E
         let all = || 0..starts.len();
         let meets = |entry: usize, other: usize| !touched[entry].is_disjoint(&reached[other]);
         let feeds = |entry: usize, other: usize| segments[entry].contains(&starts[other]);
+
+        // An async node that must block becomes an ordinary node. That changes the segments, so they are computed
+        // again.
         if let Some(blocking) =
             all().find(|call| all().any(|entry| feeds(entry, *call) && meets(entry, *call)))
         {
@@ -56,10 +61,11 @@ pub(super) fn entries(plan: &Plan, mut concurrency: Vec<Option<usize>>) -> Vec<E
         if concurrency.iter().all(Option::is_none) {
             return Vec::new();
         }
+
         let shares_topic = |entry: usize, other: usize| {
             touched[entry].intersection(&reached[other]).any(|shared| matches!(shared, Resource::Topic(_)))
         };
-        let acts = |node: &usize| {
+        let has_effect = |node: &usize| {
             !is_async(*node) && (!plan.resources[*node].is_empty() || plan.children[*node].is_empty())
         };
         let entry = |entry: usize| Entry {
@@ -68,7 +74,7 @@ pub(super) fn entries(plan: &Plan, mut concurrency: Vec<Option<usize>>) -> Vec<E
             waits_for: all().filter(|other| *other != entry && meets(entry, *other)).collect(),
             shares_topics_with: all().filter(|other| shares_topic(entry, *other)).collect(),
             feeds: all().filter(|other| feeds(entry, *other)).collect(),
-            has_effects: is_async(starts[entry]) || segments[entry].iter().any(acts),
+            has_effects: is_async(starts[entry]) || segments[entry].iter().any(has_effect),
         };
         return all().map(entry).collect();
     }

@@ -20,8 +20,11 @@ impl Task {
             if schedule.kind != PunctuationType::StreamTime || time < 0 {
                 return true;
             }
-            let next = time.checked_add(schedule.interval - time % schedule.interval);
-            next.inspect(|next| schedule.at = *next).is_some()
+            let Some(next) = time.checked_add(schedule.interval - time % schedule.interval) else {
+                return false;
+            };
+            schedule.at = next;
+            true
         });
     }
 
@@ -31,6 +34,7 @@ impl Task {
             let of_kind = |schedule: &&mut Schedule| schedule.kind == kind && schedule.at <= time;
             let due = self.state.schedules.iter_mut().filter(of_kind).min_by_key(|schedule| schedule.at);
             let Some(due) = due else { return Ok(()) };
+
             let (node, id) = (due.node, due.id);
             let late = (time.abs_diff(due.at) % due.interval.unsigned_abs()) as i64;
             match time.checked_add(due.interval - late) {
@@ -38,6 +42,7 @@ impl Task {
                 // Beyond the largest timestamp: never due again.
                 None => self.state.schedules.retain(|schedule| schedule.id != id),
             }
+
             self.state.record = Current { timestamp: time, ..Current::none() };
             let flow = nothing(time);
             let done =

@@ -54,12 +54,13 @@ impl Topology {
         sides: &BTreeMap<usize, Vec<usize>>,
     ) -> Vec<usize> {
         let mut side = sides.get(&of).cloned().unwrap_or_default();
-        let place = |node: usize| (Reverse(links.size(node)), &self.nodes[node].name);
-        let at = side.iter().position(|other| place(new) < place(*other)).unwrap_or(side.len());
+        let sort_key = |node: usize| (Reverse(links.size(node)), &self.nodes[node].name);
+        let at = side.iter().position(|other| sort_key(new) < sort_key(*other)).unwrap_or(side.len());
         side.insert(at, new);
         side
     }
 
+    /// Returns the nodes in the order in which Kafka Streams prints them.
     fn in_order(&self, nodes: &[usize], links: &Links) -> Vec<usize> {
         let mut nodes = nodes.to_vec();
         nodes.sort_by_key(|node| (Reverse(links.size(*node)), self.nodes[*node].name.clone()));
@@ -135,16 +136,17 @@ impl Topology {
 struct Links {
     above: BTreeMap<usize, Vec<usize>>,
     below: BTreeMap<usize, Vec<usize>>,
-    ways: BTreeMap<usize, usize>,
+    downstream_paths: BTreeMap<usize, usize>,
 }
 
 impl Links {
     fn size(&self, node: usize) -> usize {
-        1 + self.ways.get(&node).copied().unwrap_or_default()
+        1 + self.downstream_paths.get(&node).copied().unwrap_or_default()
     }
 
+    /// Adds downstream paths to a node and to all nodes above it.
     fn grow(&mut self, node: usize, by: usize) {
-        *self.ways.entry(node).or_default() += by;
+        *self.downstream_paths.entry(node).or_default() += by;
         for parent in self.above.get(&node).cloned().unwrap_or_default() {
             self.grow(parent, by);
         }

@@ -1,6 +1,6 @@
 //! The iteration order of Java's `HashSet`, in which Kafka Streams prints topics and stores.
 
-/// The names, each once, as a `HashSet` of them is iterated.
+/// Returns the distinct names in the order in which Java iterates over a `HashSet` of them.
 pub(super) fn hash_order<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     let mut unique: Vec<&str> = Vec::new();
     for name in names {
@@ -8,12 +8,13 @@ pub(super) fn hash_order<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<&'
             unique.push(name);
         }
     }
+
     // The table starts with 16 buckets and doubles above a load factor of 0.75.
-    let mut places = 16;
-    while unique.len() * 4 > places * 3 {
-        places *= 2;
+    let mut buckets = 16;
+    while unique.len() * 4 > buckets * 3 {
+        buckets *= 2;
     }
-    unique.sort_by_key(|name| spread(name) as usize & (places - 1));
+    unique.sort_by_key(|name| spread(name) as usize & (buckets - 1));
     unique
 }
 

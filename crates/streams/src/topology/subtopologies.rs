@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Kind, Topics, Topology};
 use crate::error::{Error, Result};
-use crate::store::{CHANGELOG_LAPSE, Layout, StoreSpec};
+use crate::store::{CHANGELOG_EXTRA_RETENTION, Layout, StoreSpec};
 
 /// The nodes that run in one task, with the full names of their topics.
 #[derive(Clone, Debug, Default)]
@@ -30,21 +30,23 @@ impl Topology {
         for (index, node) in self.nodes.iter().enumerate() {
             let mut sources: BTreeSet<String> =
                 node.parents.iter().flat_map(|parent| &upstream[*parent]).cloned().collect();
+
             let root = self.root(index);
-            let place = found.iter().position(|(other, _)| *other == root).unwrap_or_else(|| {
+            let id = found.iter().position(|(other, _)| *other == root).unwrap_or_else(|| {
                 let id = found.len();
                 let is_global = self.is_global(index);
                 found.push((root, Subtopology { id, is_global, ..Default::default() }));
                 id
             });
-            let one = &mut found[place].1;
-            one.nodes.push(index);
+            let subtopology = &mut found[id].1;
+            subtopology.nodes.push(index);
+
             match &node.kind {
                 Kind::Source { topics: Topics::Names(names), .. } => {
                     for topic in names {
                         let name = self.topic_name(application_id, topic);
                         if let Some(partitions) = self.internal_topics.get(topic) {
-                            one.repartition.insert(name.clone(), *partitions);
+                            subtopology.repartition.insert(name.clone(), *partitions);
                         }
                         sources.insert(name);
                     }
@@ -54,22 +56,23 @@ impl Topology {
                     sources.extend(matching.cloned());
                 }
                 Kind::Sink { topic: Some(topic), .. } => {
-                    one.sinks.insert(self.topic_name(application_id, topic));
+                    subtopology.sinks.insert(self.topic_name(application_id, topic));
                 }
                 _ => {}
             }
+
             if node.parents.is_empty() {
-                one.sources.extend(sources.iter().cloned());
+                subtopology.sources.extend(sources.iter().cloned());
             }
             for store in &node.stores {
-                one.store_sources.entry(store.clone()).or_default().extend(sources.iter().cloned());
-                if !one.stores.iter().any(|spec| spec.name == *store) {
-                    one.stores.push(self.stores[store].spec.clone());
+                subtopology.store_sources.entry(store.clone()).or_default().extend(sources.iter().cloned());
+                if !subtopology.stores.iter().any(|spec| spec.name == *store) {
+                    subtopology.stores.push(self.stores[store].spec.clone());
                 }
             }
             upstream.push(sources);
         }
-        found.into_iter().map(|(_, one)| one).collect()
+        found.into_iter().map(|(_, subtopology)| subtopology).collect()
     }
 
     /// Returns the groups of topics that must be co-partitioned.
@@ -79,6 +82,7 @@ impl Topology {
         named.map(|group| group.iter().map(in_cluster).collect()).collect()
     }
 
+    /// Returns the groups of co-partitioned topics by their names in the topology. Groups that overlap are merged.
     fn copartitioned_names(&self) -> Vec<BTreeSet<String>> {
         let topics = |source: &String| match &self.nodes[*self.names.get(source.as_str())?].kind {
             Kind::Source { topics: Topics::Names(names), .. } => Some(names.clone()),
@@ -102,31 +106,38 @@ impl Topology {
     /// Refuses topics that are joined but were given different numbers of partitions.
     pub(crate) fn validate_copartition(&self) -> Result<()> {
         for group in self.copartitioned_names() {
-            let said = group.iter().filter_map(|topic| Some((topic, (*self.internal_topics.get(topic)?)?)));
-            let said: BTreeMap<_, _> = said.collect();
-            let counts: BTreeSet<_> = said.values().collect();
-            if said.len() == group.len() && counts.len() > 1 {
+            let requested =
+                group.iter().filter_map(|topic| Some((topic, (*self.internal_topics.get(topic)?)?)));
+            let requested: BTreeMap<_, _> = requested.collect();
+            let counts: BTreeSet<_> = requested.values().collect();
+            if requested.len() == group.len() && counts.len() > 1 {
                 return Err(Error::Topology(format!(
-                    "Following topics do not have the same number of partitions: {said:?}"
+                    "Following topics do not have the same number of partitions: {requested:?}"
                 )));
             }
         }
         Ok(())
     }
 
-    /// How a store's changelog topic is configured.
+    /// Returns the configs of a store's changelog topic.
     pub(crate) fn changelog_configs(spec: &StoreSpec) -> Vec<(&'static str, String)> {
-        let kept = |time: i64| time.saturating_add(CHANGELOG_LAPSE).to_string();
+        let with_margin = |time: i64| time.saturating_add(CHANGELOG_EXTRA_RETENTION).to_string();
         match spec.layout {
             // Keys are unique when duplicates are retained, so compaction would remove nothing.
             Layout::Window { retention, duplicates: true, .. } => {
-                vec![("cleanup.policy", "delete".to_owned()), ("retention.ms", kept(retention))]
+                vec![("cleanup.policy", "delete".to_owned()), ("retention.ms", with_margin(retention))]
             }
             Layout::Window { retention, .. } | Layout::Session { retention, .. } => {
-                vec![("cleanup.policy", "compact,delete".to_owned()), ("retention.ms", kept(retention))]
+                vec![
+                    ("cleanup.policy", "compact,delete".to_owned()),
+                    ("retention.ms", with_margin(retention)),
+                ]
             }
             Layout::Versioned { history } => {
-                vec![("cleanup.policy", "compact".to_owned()), ("min.compaction.lag.ms", kept(history))]
+                vec![
+                    ("cleanup.policy", "compact".to_owned()),
+                    ("min.compaction.lag.ms", with_margin(history)),
+                ]
             }
             Layout::KeyValue | Layout::Suppress | Layout::Waiting { .. } => {
                 vec![("cleanup.policy", "compact".to_owned())]

@@ -41,7 +41,7 @@ async fn as_without_restarts(
         app.run(settings, topology, &inputs).await;
     }
     let mut expected = driver.read::<String, String>("out").unwrap();
-    expected.sort_by(|one, other| one.key.cmp(&other.key));
+    expected.sort_by(|left, right| left.key.cmp(&right.key));
     let values = app.values().await;
     assert_eq!(
         values,

@@ -73,7 +73,7 @@ async fn scaling_out_counts_nothing_twice() {
     let (first, second) = (Calls::default(), Calls::default());
     let settings =
         [("commit.interval.ms", "30000"), ("session.timeout.ms", "4000"), ("heartbeat.interval.ms", "100")];
-    let one = app.start(&settings, &first.slow_count(60, |stream| stream)).await;
+    let first_instance = app.start(&settings, &first.slow_count(60, |stream| stream)).await;
     first.reach(5).await;
     let state = tempfile::tempdir().unwrap();
     let other = app
@@ -83,7 +83,7 @@ async fn scaling_out_counts_nothing_twice() {
         .await
         .unwrap();
     second.reach(1).await;
-    one.close().await.unwrap();
+    first_instance.close().await.unwrap();
     eventually_async("all is counted", async || app.counts().await.len(), |keys| *keys == 200).await;
     other.close().await.unwrap();
     assert_eq!(app.values().await, vec!["1"; 200]);

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::scheduler::{SLICE, Turn};
-use super::{RECHECK, Running, Worker, now};
+use super::{ActiveTask, RECHECK, Worker, now};
 use crate::error::Result;
 use crate::runtime::event_time_order::Stage;
 use crate::task::{Limits, Step};
@@ -15,11 +15,12 @@ use crate::task::{Limits, Step};
 const DRAIN_TIME: Duration = Duration::from_millis(200);
 
 impl Worker {
-    /// Steps tasks that are merged with each other, through a sequence number, until all wait or the turn is over.
+    /// Steps the pipelines of tasks that are merged with each other, until all of them wait or the turn is over. Only
+    /// records with a sequence number up to `through` are stepped.
     pub(super) async fn step_pipelines(
         &mut self,
         stage: &Stage,
-        tasks: &mut [&mut Running],
+        tasks: &mut [&mut ActiveTask],
         through: u64,
         turn: &mut Turn,
     ) -> Result<()> {
@@ -28,8 +29,11 @@ impl Worker {
             fronts.clear();
             for running in &*tasks {
                 fronts.resize(running.task.fronts().count(), u64::MAX);
-                fronts.iter_mut().zip(running.task.fronts()).for_each(|(all, own)| *all = own.min(*all));
+                for (oldest, front) in fronts.iter_mut().zip(running.task.fronts()) {
+                    *oldest = front.min(*oldest);
+                }
             }
+
             for index in 0..tasks.len() {
                 if turn.is_over {
                     return Ok(());
@@ -37,9 +41,13 @@ impl Worker {
                 // Take turns among the tasks, also when each step uses up a turn of the thread.
                 let progress = &mut self.progress[stage.subtopology];
                 let running = &mut *tasks[(turn.rotation + index) % tasks.len()];
+
+                // Limit the partly processed records to what a commit could finish within `DRAIN_TIME`, over all
+                // inputs.
                 let drain_cost = progress.forward_time.as_nanos().max(1) * self.owners.len().max(1) as u128;
                 let unfinished_max =
                     usize::try_from(DRAIN_TIME.as_nanos() / drain_cost).unwrap_or(usize::MAX);
+
                 running.task.state.now = now;
                 let began = Instant::now();
                 match running.task.step(&Limits { through, fronts: &fronts, unfinished_max })? {
@@ -47,11 +55,15 @@ impl Worker {
                     Some(Step::Read) => _ = self.shared.metrics.processed.fetch_add(1, Ordering::Relaxed),
                     Some(Step::Forwarded) => {
                         let took = began.elapsed();
-                        let known = Some(progress.forward_time).filter(|time| !time.is_zero());
-                        progress.forward_time = (known.unwrap_or(took) * 7 + took) / 8;
+                        let average =
+                            if progress.forward_time.is_zero() { took } else { progress.forward_time };
+                        progress.forward_time = (average * 7 + took) / 8;
                     }
                 }
-                (running.changed, stepped, turn.has_more) = (true, true, true);
+
+                running.changed = true;
+                stepped = true;
+                turn.has_more = true;
                 self.send(running).await?;
                 turn.check();
             }
@@ -66,13 +78,13 @@ impl Worker {
             let mut tasks = std::mem::take(&mut self.tasks);
             let stepped: Result<()> = async {
                 for stage in self.stages.clone().iter() {
-                    let mut own = Self::of_stage(&mut tasks, stage);
-                    for merged in own.chunks_mut(stage.merged_tasks()) {
+                    let mut stage_tasks = Self::of_stage(&mut tasks, stage);
+                    for merged in stage_tasks.chunks_mut(stage.merged_tasks()) {
                         // A record may have to wait for older ones of the other tasks.
                         let through =
                             merged.iter().map(|running| running.task.effects_through()).max().unwrap_or(0);
                         let is_done =
-                            |running: &&mut Running| running.task.fronts().all(|front| front > through);
+                            |running: &&mut ActiveTask| running.task.fronts().all(|front| front > through);
                         if !merged.iter().all(is_done) {
                             is_drained = false;
                             self.step_pipelines(stage, merged, through, &mut turn).await?;
@@ -84,10 +96,12 @@ impl Worker {
             .await;
             self.tasks = tasks;
             stepped?;
+
             if is_drained {
                 return Ok(());
             }
-            self.membership.came_back();
+
+            self.membership.record_poll();
             self.answer_queries(None);
             if !turn.has_more {
                 let _ = tokio::time::timeout(RECHECK, self.completed_calls.notified()).await;

@@ -9,7 +9,7 @@ use base::ids::Offset;
 use client::admin::OffsetSpec;
 use client::{OffsetAndMetadata, TopicPartition};
 
-use super::{Running, Worker};
+use super::{ActiveTask, Worker};
 use crate::error::Result;
 use crate::runtime::commit_metadata::{CommitMetadata, Committed};
 use crate::runtime::state_checks::progress;
@@ -34,7 +34,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Persists the stores of the tasks that have no uncommitted work, and whose files have been behind for this long.
+    /// Persists the stores of the tasks that have no uncommitted work, and whose files have been behind for
+    /// `interval`.
     pub(super) fn checkpoint(&mut self, interval: Duration) -> Result<()> {
         let has_backlog = self.progress.iter().any(|progress| progress.had_backlog_within(interval / 2));
         for running in self.tasks.values_mut().filter(|running| !running.changed) {
@@ -59,9 +60,12 @@ impl Worker {
             }
             self.drain().await?;
         }
+
+        // Let the offsets skip what the consumer has passed without a record, and note the tasks whose offsets have
+        // moved.
         for running in self.tasks.values_mut() {
             for (index, input) in running.inputs.iter().enumerate() {
-                // The position is known if the lag is. It may be past transaction markers.
+                // If the consumer knows the lag, it also knows the position, which may be past transaction markers.
                 if self.consumer.lag(input).is_some() {
                     running.task.skip_to(index, self.consumer.position(input).await?.0);
                 }
@@ -69,6 +73,8 @@ impl Worker {
                     || running.task.position(index).offset != running.committed[index].0;
             }
         }
+
+        // Send everything that the changed tasks still hold, including their cached changelog records.
         let changed: Vec<_> =
             self.tasks.iter().filter(|(_, running)| running.changed).map(|(id, _)| *id).collect();
         for id in &changed {
@@ -84,8 +90,10 @@ impl Worker {
         Ok(changed)
     }
 
+    /// Commits the offsets and the output of these tasks, and purges the internal topics if that is due.
     async fn commit_tasks(&mut self, changed: &[TaskId]) -> Result<()> {
         self.release_all_changelogs().await?;
+
         let (mut offsets, topics) = (Committed::new(), self.shared.layout.borrow().clone());
         let mut has_advanced = false;
         for id in changed {
@@ -97,14 +105,16 @@ impl Worker {
         }
         // A topic that matched a pattern may be gone.
         offsets.retain(|input, _| topics.topic_ids.contains_key(&*input.topic));
+
         if !self.output.commit(&offsets, &self.membership).await? {
             // The tasks' next owner resumes from the last commit.
-            return if self.output.is_all_or_nothing() {
+            return if self.output.is_exactly_once() {
                 self.abort_work("a rebalance refused the commit")
             } else {
                 Ok(())
             };
         }
+
         for id in changed {
             self.tasks
                 .get_mut(id)
@@ -116,6 +126,7 @@ impl Worker {
         }
         self.shared.metrics.commits.fetch_add(1, Ordering::Relaxed);
         net::panics::failpoint("query");
+
         if self.purged.elapsed() >= self.shared.options.purge_interval {
             self.purged = Instant::now();
             self.purge(&offsets);
@@ -124,13 +135,15 @@ impl Worker {
         Ok(())
     }
 
-    /// Deletes the changelog records of expired windows. A record's timestamp is not before the time from which it expires.
+    /// Deletes the changelog records of expired windows. A record's timestamp is never before the time from which its
+    /// expiry is counted.
     ///
-    /// A lookup by timestamp also covers the records of earlier runs. But it stops at a transaction marker, which has the time of the
-    /// clock, so while old events are replayed only the task's own marks advance.
+    /// The offset to delete up to is the higher of two. A lookup by timestamp also covers the records of earlier runs,
+    /// but it stops at a transaction marker, which has the wall-clock time. So while old events are replayed, only the
+    /// marks that the task has noted itself advance.
     fn purge_changelogs(&mut self, committed: &[TaskId]) {
         let mut starts = Vec::new();
-        let mut before = BTreeMap::new();
+        let mut delete_before = BTreeMap::new();
         for id in committed.iter().filter(|_| self.shared.options.has_event_time_retention) {
             let running = self.tasks.get_mut(id).expect("the task runs");
             for (store, end) in running.task.state.stores.iter_mut().zip(&mut running.ends) {
@@ -143,26 +156,28 @@ impl Worker {
                 let oldest = stream_time.saturating_sub(retention);
                 if oldest > 0 {
                     let changelog = TopicPartition::new(store.log().topic.clone(), id.partition);
-                    before.insert(changelog.clone(), Offset(end.take_end_before(oldest)));
+                    delete_before.insert(changelog.clone(), Offset(end.take_end_before(oldest)));
                     starts.push((changelog, OffsetSpec::Timestamp(oldest)));
                 }
             }
         }
+
         if starts.is_empty() {
             return;
         }
+
         let shared = self.shared.clone();
         tokio::spawn(async move {
             let purge = async {
                 for (changelog, found) in shared.admin.list_offsets(&starts).await? {
-                    if let (Some(offset), Ok(found)) = (before.get_mut(&changelog), found) {
+                    if let (Some(offset), Ok(found)) = (delete_before.get_mut(&changelog), found) {
                         *offset = found.offset.max(*offset);
                     }
                 }
-                before.retain(|_, offset| offset.0 > 0);
+                delete_before.retain(|_, offset| offset.0 > 0);
                 shared
                     .admin
-                    .delete_records(&before)
+                    .delete_records(&delete_before)
                     .await?
                     .into_values()
                     .try_for_each(|deleted| deleted.map(drop))
@@ -175,14 +190,16 @@ impl Worker {
 
     /// Deletes processed records from the repartition topics, which have infinite retention.
     fn purge(&self, committed: &Committed) {
-        let own = committed.iter().filter(|(input, _)| self.layout.is_repartition_topic(&input.topic));
-        let before: BTreeMap<_, _> = own.map(|(input, next)| (input.clone(), next.offset)).collect();
-        if before.is_empty() {
+        let repartition_offsets =
+            committed.iter().filter(|(input, _)| self.layout.is_repartition_topic(&input.topic));
+        let delete_before: BTreeMap<_, _> =
+            repartition_offsets.map(|(input, next)| (input.clone(), next.offset)).collect();
+        if delete_before.is_empty() {
             return;
         }
         let shared = self.shared.clone();
         tokio::spawn(async move {
-            let deleted = shared.admin.delete_records(&before).await;
+            let deleted = shared.admin.delete_records(&delete_before).await;
             let failed =
                 deleted.and_then(|rows| rows.into_values().collect::<client::error::Result<Vec<_>>>());
             if let Err(error) = failed {
@@ -192,14 +209,15 @@ impl Worker {
     }
 }
 
-impl Running {
-    /// Adds the offsets to commit. Returns whether one of them has moved.
+impl ActiveTask {
+    /// Adds the task's offsets and their metadata to `offsets`. Returns whether any of the offsets has moved.
     fn add_offsets(&mut self, topology: &Topology, layout: &Layout, offsets: &mut Committed) -> bool {
         assert!(self.task.is_drained(), "no record is partly processed at a commit");
         let mut metadata = CommitMetadata::with_close_times(self.task.state.closed.clone());
         for (topic, id) in layout.repartition_sinks(self.id.subtopology) {
             metadata.set_repartition_topic(topic, id);
         }
+
         let has_records = self.task.state.stream_time >= 0;
         for (store, has_changelog_records) in
             self.task.state.stores.iter_mut().zip(&self.has_changelog_records)
@@ -210,17 +228,19 @@ impl Running {
                 metadata.set_close_time(&name, time.closed);
             }
             // Without a changelog of its own, state lasts if a source topic restores it or a file keeps it.
-            let lasts = !store.log().enabled && (store.log().is_restored || store.committed().is_some());
-            if *has_changelog_records || lasts && has_records {
+            let is_durable = !store.log().enabled && (store.log().is_restored || store.committed().is_some());
+            if *has_changelog_records || is_durable && has_records {
                 metadata.set_has_state(topology, &name);
             }
         }
+
         let has_moved = |index: &usize| self.task.position(*index).offset != self.committed[*index].0;
         let moved: Vec<_> = (0..self.inputs.len()).filter(has_moved).collect();
         // A punctuation changes the metadata without moving an offset.
         let is_wanted = |index: &usize| {
             self.awaits_first_commit || moved.contains(index) || moved.is_empty() && self.committed[*index].1
         };
+
         for index in (0..self.inputs.len()).filter(is_wanted) {
             let position = self.task.position(index);
             metadata.partition_time = position.partition_time;
@@ -234,8 +254,11 @@ impl Running {
         !moved.is_empty()
     }
 
+    /// Records a successful commit. The stores are persisted at once, unless all have a changelog and checkpoints may
+    /// wait.
     fn mark_committed(&mut self, offsets: &Committed, checkpoint_interval: Duration) -> Result<()> {
-        (self.changed, self.awaits_first_commit) = (false, false);
+        self.changed = false;
+        self.awaits_first_commit = false;
         for (input, committed) in self.inputs.iter().zip(&mut self.committed) {
             *committed = offsets.get(input).map_or(*committed, |next| (next.offset.0, true));
         }
@@ -251,6 +274,7 @@ impl Running {
         let progress = progress(
             self.committed.iter().filter(|(_, is_committed)| *is_committed).map(|(offset, _)| *offset),
         );
+
         for (store, end) in self.task.state.stores.iter_mut().zip(&self.ends) {
             let as_input = self.inputs.iter().position(|input| input.topic == store.log().topic);
             let checkpoint = match as_input {

@@ -1,4 +1,5 @@
-//! Finds added partitions before their records are overtaken.
+//! Finds partitions that were added to a source topic, before newer records of other partitions overtake their
+//! records.
 //!
 //! Invariant: where windows or joins depend on event-time order, a record is processed only after a check of the partition counts
 //! that began after it was written, unless the cluster does not answer in time.
@@ -20,9 +21,11 @@ impl Worker {
         if !self.stages.iter().any(|stage| stage.needs_one_thread) {
             return Ok(false);
         }
+
+        // A check is due when a record lies beyond the end that its partition had before the last check.
         let mut is_due = false;
-        for of_one in records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic) {
-            let last = of_one.last().expect("chunks have records");
+        for partition_records in records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic) {
+            let last = partition_records.last().expect("chunks have records");
             let input = TopicPartition { topic: last.topic.clone(), partition: last.partition };
             if !self.own.contains_key(&*last.topic)
                 && self.checked_ends.get(&input).is_none_or(|end| last.offset.0 >= *end)
@@ -35,6 +38,7 @@ impl Worker {
         if !is_due {
             return Ok(false);
         }
+
         let sources = self
             .owners
             .keys()
@@ -45,6 +49,7 @@ impl Worker {
         else {
             return Ok(false);
         };
+
         let known =
             |topic: &str| self.layout.partition_counts.get(topic).map_or(usize::MAX, |count| *count as usize);
         if topics.iter().flatten().all(|topic| topic.partitions.len() <= known(&topic.name)) {

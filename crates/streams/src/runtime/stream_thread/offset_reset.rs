@@ -10,6 +10,8 @@ use crate::runtime::topic_watch;
 use crate::topology::{Kind, OffsetReset, Topics, matches};
 
 impl Worker {
+    /// Returns the reset policy of an input: its source's own, or else the application's. Repartition topics use
+    /// `earliest`.
     fn reset_policy(&self, input: &TopicPartition) -> Result<AutoOffsetReset> {
         let reset = self.shared.topology.nodes.iter().find_map(|node| match &node.kind {
             Kind::Source { topics: Topics::Names(names), reset, .. } => {
@@ -20,6 +22,7 @@ impl Worker {
             }
             _ => None,
         });
+
         Ok(match reset {
             Some(OffsetReset::Latest) => AutoOffsetReset::Latest,
             None if !self.layout.is_repartition_topic(&input.topic) => {
@@ -38,7 +41,8 @@ impl Worker {
             || count.is_some_and(|count| input.partition.0 >= count))
     }
 
-    /// Where an input without a committed offset starts; `None` for its beginning.
+    /// Returns the offset at which an input without a committed offset starts, or `None` for the partition's
+    /// beginning.
     pub(super) async fn initial_offset(&self, input: &TopicPartition) -> Result<Option<Offset>> {
         let since = match self.reset_policy(input)? {
             AutoOffsetReset::Earliest => return Ok(None),
@@ -53,6 +57,7 @@ impl Worker {
                 )));
             }
         };
+
         let end = self.consumer.end_offsets(std::slice::from_ref(input)).await?.remove(input);
         let Some(since) = since else { return Ok(end) };
         let mut found = self.consumer.offsets_for_times(&[(input.clone(), since.max(0))]).await?;
@@ -64,12 +69,14 @@ impl Worker {
     pub(super) async fn reset_out_of_range(&mut self, error: client::Error) -> Result<()> {
         let failed: Vec<_> =
             self.consumer.failures().into_iter().map(|(input, offset, _)| (input, offset)).collect();
-        // A topic that was created again is the more likely cause, and the better message.
+        // Refreshing the topics reports a topic that was created again, which is the more likely cause and the better
+        // message.
         topic_watch::refresh(&self.shared).await?;
         let inputs: Vec<_> = failed.iter().map(|(input, _)| input.clone()).collect();
         if inputs.is_empty() {
             return Err(error.into());
         }
+
         let (firsts, ends) =
             (self.consumer.beginning_offsets(&inputs).await?, self.consumer.end_offsets(&inputs).await?);
         for (input, offset) in failed {
@@ -77,6 +84,7 @@ impl Worker {
             if (first..=end).contains(&offset) {
                 return Err(error.into());
             }
+
             let problem =
                 format!("offset {offset} of {input} is out of range: the partition has {first} to {end}");
             if self.reset_policy(&input)? == AutoOffsetReset::None {

@@ -12,7 +12,7 @@ use crate::runtime::placement_check::Reliance;
 const REMEDY: &str = "Repartition the stream, or with librdkafka set partitioner=murmur2_random";
 
 impl Worker {
-    /// `records` are of one partition.
+    /// Checks the keys of `records`, which must not be empty and must all be from one partition.
     pub(super) fn check_placement(&self, records: &[ConsumerRecord]) -> Result<()> {
         let (topic, partition) = (&records[0].topic, records[0].partition);
         let Some(reliance) = self.relied_on.get(&**topic) else { return Ok(()) };
@@ -20,6 +20,8 @@ impl Worker {
         let Some(running) = self.owners.get(&input).and_then(|id| self.tasks.get(id)) else { return Ok(()) };
         let count = self.layout.partition_counts[&**topic];
         let may_fail = self.shared.options.misplaced_keys == MisplacedKeys::Fail;
+
+        // Compare each key's partition with that of the default partitioner.
         let mut has_misplaced_key = false;
         for record in records {
             let expected =
@@ -40,6 +42,8 @@ impl Worker {
                 tracing::warn!("results are right only if all producers agree: {}", problem());
             }
         }
+
+        // Another partitioner is an error only if a joined topic has one of the keys in a different partition.
         let keys = records.iter().filter_map(|record| record.key.as_deref());
         if may_fail
             && let Reliance::Consistent { joined_with } = reliance

@@ -7,20 +7,22 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::{Running, Worker, now};
+use super::{ActiveTask, Worker, now};
 use crate::error::Result;
 use crate::runtime::event_time_order::Stage;
 use crate::runtime::repartition_in_flight::InFlight;
 use crate::runtime::task_idling::{BACKLOG_AGE, Gate, Policy};
 use crate::task::TaskId;
 
-/// A task's records are sent once it has this many. Few, so that the allocator can reuse their memory at once.
-const OUTBOX: usize = 4;
+/// A task's records are sent once its outbox has this many. The number is small, so that the allocator can reuse their
+/// memory at once.
+const OUTBOX_RECORDS_MAX: usize = 4;
 
 /// A turn starts no further record after this time.
 pub(super) const SLICE: Duration = Duration::from_millis(25);
 
-/// How far records may run ahead in event time of those that are in a loop. Each such step costs a round trip.
+/// How far in event time new records may run ahead of the records that are in a loop of topics. Each advance by this
+/// much costs a round trip through the loop.
 const LOOP_LEAD_MS: i64 = 1000;
 
 /// The time slice of one turn.
@@ -29,7 +31,7 @@ pub(super) struct Turn {
     pub(super) is_over: bool,
     /// Whether the next turn should start without waiting for new records.
     pub(super) has_more: bool,
-    /// Differs from turn to turn.
+    /// Which task is stepped first. The value differs from turn to turn.
     pub(super) rotation: usize,
 }
 
@@ -38,7 +40,7 @@ impl Turn {
         Self { deadline, is_over: false, has_more: false, rotation }
     }
 
-    /// Called after each record.
+    /// Ends the turn if its deadline has passed. Called after each record.
     pub(super) fn check(&mut self) {
         self.is_over = Instant::now() >= self.deadline;
     }
@@ -47,7 +49,8 @@ impl Turn {
 /// Shares the turns among the groups of merged tasks, so that a slow one cannot starve the others.
 #[derive(Default)]
 pub(super) struct Schedule {
-    /// The next turn skips the groups up to this task, whose group used up the last one.
+    /// The group that used up the last turn, as its stage's index and its first task. The next turn skips the groups
+    /// up to this one.
     resume_after: Option<(usize, TaskId)>,
     pub(super) has_more: bool,
     rounds: usize,
@@ -56,14 +59,15 @@ pub(super) struct Schedule {
 /// How far this thread's tasks of a stage have come.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Progress {
-    /// The timestamp of the next record that they will process, as far as it is known.
+    /// The timestamp of the next record that the stage's tasks will process, as far as it is known.
     watermark: i64,
+    /// The timestamp of the last record that the stage has processed.
     last_timestamp: i64,
     /// When this stage or one upstream last had a backlog.
     backlog_at: Option<Instant>,
     /// Records from this timestamp on wait until the loop has returned the earlier ones.
     loop_horizon: i64,
-    /// Whether it has, and nothing has entered it since.
+    /// Whether the loop has returned all records before `loop_horizon`, and no record has entered the loop since.
     is_loop_empty: bool,
     /// The recent average time to forward the result of an async call.
     pub(super) forward_time: Duration,
@@ -88,30 +92,34 @@ impl Progress {
 }
 
 impl Worker {
+    /// Returns the tasks of a stage.
     pub(super) fn of_stage<'a>(
-        tasks: &'a mut BTreeMap<TaskId, Running>,
+        tasks: &'a mut BTreeMap<TaskId, ActiveTask>,
         stage: &Stage,
-    ) -> Vec<&'a mut Running> {
+    ) -> Vec<&'a mut ActiveTask> {
         let id = |partition| TaskId { subtopology: stage.subtopology, partition };
         tasks.range_mut(id(0)..=id(i32::MAX)).map(|(_, running)| running).collect()
     }
 
+    /// Processes buffered records for one turn, stage by stage, with writers before their readers.
     pub(super) async fn process_stages(&mut self) -> Result<()> {
         self.open_topics.clear();
         self.own.values_mut().for_each(InFlight::end_batch);
         let skipped = self.schedule.resume_after.take();
         self.schedule.rounds += usize::from(skipped.is_none());
         let mut turn = Turn::new(Instant::now() + SLICE, self.schedule.rounds);
+
         for (index, stage) in self.stages.clone().iter().enumerate() {
             self.progress[stage.subtopology].is_loop_empty =
                 stage.waits_for_loop && self.is_loop_empty(stage);
             let mut tasks = std::mem::take(&mut self.tasks);
-            let mut own = Self::of_stage(&mut tasks, stage);
-            let result = self.process_stage((index, stage), &mut own, skipped, &mut turn).await;
-            own.into_iter().for_each(|running| self.report(running));
+            let mut stage_tasks = Self::of_stage(&mut tasks, stage);
+            let result = self.process_stage((index, stage), &mut stage_tasks, skipped, &mut turn).await;
+            stage_tasks.into_iter().for_each(|running| self.report(running));
             self.tasks = tasks;
             result?;
         }
+
         self.schedule.has_more = turn.has_more || turn.is_over || skipped.is_some();
         Ok(())
     }
@@ -119,13 +127,13 @@ impl Worker {
     /// Returns whether this thread has processed all records before the horizon that are in a loop.
     fn is_loop_empty(&self, stage: &Stage) -> bool {
         let horizon = self.progress[stage.subtopology].loop_horizon;
-        let is_empty = |running: &Running, loop_inputs: &BTreeSet<String>| {
+        let is_empty = |running: &ActiveTask, loop_inputs: &BTreeSet<String>| {
             let mut inputs =
                 running.inputs.iter().enumerate().filter(|(_, input)| loop_inputs.contains(&*input.topic));
             !running.task.has_pending()
                 && inputs.all(|(index, input)| {
                     match (running.task.head_timestamp(index), self.own.get(&*input.topic)) {
-                        // An operator may have given it a later timestamp.
+                        // An operator may have given the record a timestamp beyond the horizon.
                         (Some(head), _) => head >= horizon,
                         (None, sent) => {
                             self.consumer.lag(input) == Some(0)
@@ -136,16 +144,18 @@ impl Worker {
                     }
                 })
         };
+
         self.stages.iter().filter(|stage| !stage.loop_inputs.is_empty()).all(|stage| {
             let mut tasks = self.tasks.values().filter(|running| running.id.subtopology == stage.subtopology);
             tasks.all(|running| is_empty(running, &stage.loop_inputs))
         })
     }
 
+    /// Processes the buffered records and the punctuations of one stage, and updates the stage's [`Progress`].
     async fn process_stage(
         &mut self,
         (index, stage): (usize, &Stage),
-        tasks: &mut [&mut Running],
+        tasks: &mut [&mut ActiveTask],
         skipped: Option<(usize, TaskId)>,
         turn: &mut Turn,
     ) -> Result<()> {
@@ -158,10 +168,12 @@ impl Worker {
             since_upstream_backlog: upstream_backlog.map_or(Duration::MAX, |at| start - at),
             now_ms: now(),
         };
+
         let mut has_backlog = false;
         for running in &mut *tasks {
             has_backlog |= self.observe_arrivals(running, start);
         }
+
         let mut watermark = i64::MAX;
         for merged in tasks.chunks_mut(stage.merged_tasks()) {
             let group = Some((index, merged[0].id));
@@ -176,6 +188,8 @@ impl Worker {
                 self.schedule.resume_after = group;
             }
         }
+
+        // Account for async calls in flight, run the wall-clock punctuations, and send the remaining output.
         for running in tasks {
             // A record in flight counts as unprocessed.
             if let Some((timestamp, admitted_at)) = running.task.oldest_pending() {
@@ -188,6 +202,7 @@ impl Worker {
             running.changed |= running.task.state.commit_requested || !running.task.state.outbox.is_empty();
             self.send(running).await?;
         }
+
         let progress = &mut self.progress[stage.subtopology];
         progress.watermark = watermark;
         progress.backlog_at =
@@ -195,8 +210,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Returns whether the task has a backlog.
-    fn observe_arrivals(&self, running: &mut Running, now: Instant) -> bool {
+    /// Notes when the task's buffered records arrived. Returns whether the task has a backlog.
+    fn observe_arrivals(&self, running: &mut ActiveTask, now: Instant) -> bool {
         let mut has_backlog = false;
         for (index, (input, arrivals)) in running.inputs.iter().zip(&mut running.arrivals).enumerate() {
             let lag = self.consumer.lag(input);
@@ -214,17 +229,21 @@ impl Worker {
     async fn merge(
         &mut self,
         stage: &Stage,
-        tasks: &mut [&mut Running],
+        tasks: &mut [&mut ActiveTask],
         policy: &Policy,
         now: Instant,
         turn: &mut Turn,
     ) -> Result<i64> {
         let mut gate = tasks.iter().map(|running| self.gate(stage, running)).min().unwrap_or(Gate::Open);
+
+        // The heap holds each task's next timestamp. The task with the oldest record runs until another task's record
+        // is older.
         let mut heads: BinaryHeap<_> = tasks
             .iter()
             .enumerate()
             .filter_map(|(index, running)| Some(Reverse((running.task.peek()?.timestamp, index))))
             .collect();
+
         let (mut processed, mut waiting) = (0, None);
         while waiting.is_none()
             && let Some(Reverse((_, index))) = heads.pop()
@@ -236,9 +255,11 @@ impl Worker {
                     heads.push(Reverse((next.timestamp, index)));
                     break;
                 }
+
                 let is_looped =
                     stage.waits_for_loop && stage.loop_inputs.contains(&*running.inputs[next.input].topic);
-                // A record that returns is older than any that is still to come from another input.
+                // A record that returns from the loop is older than any record that is still to come from another
+                // input.
                 let own_gate = if is_looped && gate != Gate::Lagging { Gate::Open } else { gate };
                 if turn.is_over
                     || running.task.is_pipelined() && !running.task.can_admit()
@@ -249,6 +270,7 @@ impl Worker {
                     waiting = Some(next.timestamp);
                     break;
                 }
+
                 if stage.waits_for_loop
                     && policy.idle.is_some()
                     && !self.progress[stage.subtopology].admit_to_loop(next.timestamp, is_looped)
@@ -259,6 +281,7 @@ impl Worker {
                     waiting = Some(next.timestamp);
                     break;
                 }
+
                 if running.task.is_pipelined() {
                     self.sequence += 1;
                     running.task.admit(policy.now_ms, self.sequence)?;
@@ -268,16 +291,18 @@ impl Worker {
                     processed += 1;
                     turn.check();
                 }
+
                 self.progress[stage.subtopology].last_timestamp = next.timestamp;
                 if running.task.buffered_offsets(next.input).is_none() {
                     gate = gate.min(self.gate(stage, running));
                 }
-                if running.task.state.outbox.len() >= OUTBOX {
+                if running.task.state.outbox.len() >= OUTBOX_RECORDS_MAX {
                     self.send(running).await?;
                 }
             }
             self.send(running).await?;
         }
+
         self.shared.metrics.processed.fetch_add(processed, Ordering::Relaxed);
         Ok(waiting.unwrap_or(i64::MAX).min(match gate {
             Gate::Lagging if stage.is_merged => self.progress[stage.subtopology].last_timestamp,
@@ -287,7 +312,8 @@ impl Worker {
         }))
     }
 
-    fn gate(&self, stage: &Stage, running: &Running) -> Gate {
+    /// Returns what the task's empty inputs may still deliver. Inputs from a loop are not waited for.
+    fn gate(&self, stage: &Stage, running: &ActiveTask) -> Gate {
         let empty = running.inputs.iter().enumerate().filter(|(index, input)| {
             running.task.buffered_offsets(*index).is_none() && !stage.loop_inputs.contains(&*input.topic)
         });
@@ -306,7 +332,7 @@ impl Worker {
     }
 
     /// Publishes a task's counts of late and dropped records.
-    pub(super) fn report(&self, running: &mut Running) {
+    pub(super) fn report(&self, running: &mut ActiveTask) {
         if running.task.state.late > 0 {
             (self.shared.options.on_late)(std::mem::take(&mut running.task.state.late));
         }

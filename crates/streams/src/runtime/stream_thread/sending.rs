@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use client::Record;
 
-use super::{Running, Worker};
+use super::{ActiveTask, Worker};
 use crate::error::Result;
 use crate::runtime::producer::{Observer, Output};
 use crate::store::StateStore;
@@ -19,7 +19,7 @@ pub(super) struct ChangelogEnd {
     marks: VecDeque<(i64, i64)>,
 }
 
-/// With more marks, every second one is forgotten.
+/// When a changelog has this many marks, every second mark is forgotten.
 const MARKS_MAX: usize = 1000;
 
 impl ChangelogEnd {
@@ -44,7 +44,7 @@ impl ChangelogEnd {
         self.marks.drain(..count).next_back().map_or(-1, |(_, end)| end)
     }
 
-    /// Returns -1 before the task's first record.
+    /// Returns the acknowledged end offset, or -1 before the task's first record.
     pub(super) fn offset(&self) -> i64 {
         self.offset.load(Ordering::Relaxed)
     }
@@ -58,21 +58,22 @@ pub(super) struct OpenTopic {
     is_skippable: bool,
 }
 
-/// Topics that are chosen per record can be many.
+/// The limit of [`OpenTopic`]s. A limit is needed because a sink may choose a topic per record.
 const OPEN_TOPICS_MAX: usize = 16;
 
 impl Worker {
-    /// The size of each record cache: a task has one for its changelogs, and one for its output.
+    /// Returns the size of each record cache. A task has one cache for its changelogs, and one for its output.
     pub(super) fn cache_share(&self) -> usize {
         self.shared.options.cache_bytes / (2 * self.layout.tasks.len().max(1))
     }
 
     /// Sends what a task has written, except for the changelog records that fit into its cache.
-    pub(super) async fn send(&mut self, running: &mut Running) -> Result<()> {
+    pub(super) async fn send(&mut self, running: &mut ActiveTask) -> Result<()> {
         self.send_beyond(running, self.cache_share()).await
     }
 
-    pub(super) async fn send_beyond(&mut self, running: &mut Running, cache_bytes: usize) -> Result<()> {
+    /// Sends what a task has written, except for up to `cache_bytes` of changelog records, which stay in its cache.
+    pub(super) async fn send_beyond(&mut self, running: &mut ActiveTask, cache_bytes: usize) -> Result<()> {
         if self.cache_share() > 0 {
             let (state, cache) = (&mut running.task.state, &mut running.changelog_cache);
             let is_cacheable = |record: &mut Record| {
@@ -84,7 +85,9 @@ impl Worker {
             state.outbox.extract_if(.., is_cacheable).for_each(|record| cache.put(record, ()));
             state.outbox.extend(std::iter::from_fn(|| Some(cache.evict(cache_bytes)?.0)));
         }
-        let holds_changelogs = !self.output.is_all_or_nothing();
+
+        // Outside a transaction, changelog records are held until the output before them is acknowledged.
+        let holds_changelogs = !self.output.is_exactly_once();
         for record in running.task.state.outbox.drain(..) {
             let stores = &running.task.state.stores;
             if let Some(store) =
@@ -101,6 +104,7 @@ impl Worker {
                 }
                 continue;
             }
+
             let topic = self.open_topic(&record);
             let (result_of, observer) = (topic.is_skippable.then_some(running.id), topic.observer.clone());
             self.output.send(record, result_of, observer).await?;
@@ -108,10 +112,12 @@ impl Worker {
         Ok(())
     }
 
+    /// Returns the entry of the record's topic, and creates the entry if the topic is not open.
     fn open_topic(&mut self, record: &Record) -> &OpenTopic {
         if let Some(index) = self.open_topics.iter().position(|topic| topic.name == record.topic) {
             return &self.open_topics[index];
         }
+
         let receipt = self.own.get_mut(&*record.topic).map(|topic| topic.send(record.timestamp.unwrap_or(0)));
         let is_internal = self.layout.is_repartition_topic(&record.topic);
         let is_letter = self.shared.options.errors.dead_letter_topic.as_ref() == Some(&record.topic);
@@ -120,6 +126,7 @@ impl Worker {
             let _held = &blocks_changelogs;
             receipt.iter().for_each(|receipt| receipt.acknowledge(last.partition.partition.0, last.offset));
         });
+
         self.open_topics.truncate(OPEN_TOPICS_MAX - 1);
         self.open_topics.push(OpenTopic {
             name: record.topic.clone(),
@@ -137,8 +144,10 @@ impl Worker {
             self.held.close_batch();
         }
         let released: Vec<_> = std::iter::from_fn(|| self.held.release()).collect();
-        // A failed delivery has ended too, and its error was stored before.
+        // A failed delivery also releases a batch. The delivery's error was stored before, so it is reported here,
+        // before the batch is sent.
         self.output.check_deliveries().await?;
+
         for (record, observer) in released.into_iter().flatten() {
             self.output.send(record, None, observer).await?;
         }

@@ -10,7 +10,7 @@ use base::ids::Offset;
 use client::TopicPartition;
 
 use super::sending::ChangelogEnd;
-use super::{Running, Worker, now};
+use super::{ActiveTask, Worker, now};
 use crate::error::{Error, Result};
 use crate::record_cache::RecordCache;
 use crate::runtime::commit_metadata::{CommitMetadata, Committed};
@@ -43,39 +43,44 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether running tasks must wait for those that restore.
-    pub(super) fn is_held_back(&self) -> bool {
+    /// Returns whether processing must wait for the tasks that are being restored.
+    pub(super) fn waits_for_restoration(&self) -> bool {
         !self.restoring.tasks.is_empty()
             && (self.tasks.is_empty() || self.stages.iter().any(|stage| stage.is_time_sensitive))
     }
 
+    /// Starts restored tasks at their committed offsets, or where the reset policy says.
     async fn start_tasks(&mut self, ids: &[TaskId]) -> Result<()> {
         if ids.is_empty() {
             return Ok(());
         }
+
         let inputs: Vec<_> = ids.iter().flat_map(|id| &self.layout.tasks[id].inputs).cloned().collect();
         let new: Vec<_> =
             inputs.iter().filter(|input| !self.restoring.committed.contains_key(input)).cloned().collect();
-        let (mut starts, mut skipped) = (self.consumer.beginning_offsets(&new).await?, BTreeSet::new());
+        let (mut starts, mut reset_inputs) = (self.consumer.beginning_offsets(&new).await?, BTreeSet::new());
         for input in &inputs {
             if let Some(committed) = self.restoring.committed.get(input) {
                 starts.insert(input.clone(), committed.offset);
             } else if let Some(offset) = self.initial_offset(input).await? {
                 starts.insert(input.clone(), offset);
-                skipped.insert(input);
+                reset_inputs.insert(input);
             }
         }
+
         for id in ids {
             let mut running = self.begin(*id, |input| starts[input])?;
             for input in &running.inputs {
-                // Otherwise a restart would reset again, past the records that arrived in between.
-                running.awaits_first_commit |= skipped.contains(input);
+                // The offset of a reset is committed at once. Otherwise a restart would reset again, past the records
+                // that arrived in between.
+                running.awaits_first_commit |= reset_inputs.contains(input);
                 if let Some(sent) = self.own.get_mut(&*input.topic) {
                     sent.mark_read(input.partition.0, starts[input].plus(-1));
                 }
             }
             self.tasks.insert(*id, running);
         }
+
         self.shared.metrics.tasks_created.fetch_add(ids.len() as u64, Ordering::Relaxed);
         self.assign_inputs()?;
         inputs.iter().try_for_each(|input| self.consumer.seek(input, starts[input]))?;
@@ -89,7 +94,8 @@ impl Worker {
         let group = layout.subtopologies.iter().find(|group| group.id == id.subtopology);
         let nodes = &group.expect("a task belongs to a sub-topology").nodes;
         let (topology, application) = (&shared.topology, shared.application_id());
-        let of = |topics: &Topics| {
+
+        let inputs_of = |topics: &Topics| {
             let reads = |topic: &str| match topics {
                 Topics::Names(names) => {
                     names.iter().any(|name| topology.topic_name(application, name) == topic)
@@ -102,7 +108,8 @@ impl Worker {
         let open = |spec: &StoreSpec| {
             stores.remove(&spec.name).ok_or_else(|| Error::store(&spec.name, "it was not restored"))
         };
-        let mut task = topology.task(id, nodes, application, &shared.globals, of, open)?;
+        let mut task = topology.task(id, nodes, application, &shared.globals, inputs_of, open)?;
+
         // A cached record is passed on late, which a window or a join after a repartition would notice.
         let is_ordered = self.stages.iter().any(|stage| stage.needs_one_thread);
         let is_last = self.stages.iter().any(|stage| stage.subtopology == id.subtopology && stage.is_last);
@@ -121,7 +128,7 @@ impl Worker {
     }
 
     /// Starts a task from its last commit.
-    fn begin(&mut self, id: TaskId, start: impl Fn(&TopicPartition) -> Offset) -> Result<Running> {
+    fn begin(&mut self, id: TaskId, start: impl Fn(&TopicPartition) -> Offset) -> Result<ActiveTask> {
         let mut task = self.instantiate(id)?;
         let committed = &self.restoring.committed;
         let inputs: Vec<_> = task
@@ -129,18 +136,21 @@ impl Worker {
             .map(|(topic, partition, _)| TopicPartition::new(topic.clone(), partition))
             .collect();
         for (index, input) in inputs.iter().enumerate() {
-            let metadata =
-                committed.get(input).map(|one| CommitMetadata::decode(&one.metadata)).unwrap_or_default();
+            let metadata = committed
+                .get(input)
+                .map(|offset| CommitMetadata::decode(&offset.metadata))
+                .unwrap_or_default();
             task.resume(index, Position { offset: start(input).0, partition_time: metadata.partition_time });
         }
         let metadata = CommitMetadata::of_task(&inputs, committed);
         task.state.closed = metadata.close_times();
+
         // Only under at-least-once can a changelog be ahead of the committed offsets. Offsets that a tool has set
         // say nothing about the state.
         let is_foreign =
-            inputs.iter().filter_map(|input| committed.get(input)).all(|one| one.metadata.is_empty())
+            inputs.iter().filter_map(|input| committed.get(input)).all(|offset| offset.metadata.is_empty())
                 && !self.shared.has_provenance(id, Provenance::EarlierRelease);
-        let is_exact = (self.output.is_all_or_nothing() || is_foreign) && metadata.partition_time < 0;
+        let is_exact = (self.output.is_exactly_once() || is_foreign) && metadata.partition_time < 0;
         for store in
             task.state.stores.iter_mut().filter(|store| metadata.stream_time(&store.log().store).is_none())
         {
@@ -152,13 +162,15 @@ impl Worker {
                 (time.closed, time.lacks_emit_time) = (closed, is_foreign);
             }
         }
+
         task.overlap_calls();
         task.start(now())?;
         let has_changelog_records = task.state.stores.iter().map(|store| {
             let changelog = TopicPartition::new(store.log().topic.clone(), id.partition);
             store.log().enabled && self.restoring.ends.get(&changelog).is_some_and(|end| end.0 > 0)
         });
-        // State that begins now depends on the present partitions.
+
+        // State that begins now depends on the present partition counts, so an earlier count is not kept.
         let stores = &task.state.stores;
         let begins_state =
             !stores.is_empty() && !stores.iter().any(|store| metadata.has_state(&store.log().store));
@@ -169,7 +181,7 @@ impl Worker {
         let count = |input: &TopicPartition| {
             first_count(input).unwrap_or(self.layout.partition_counts[&*input.topic])
         };
-        Ok(Running {
+        Ok(ActiveTask {
             id,
             first_partition_counts: inputs.iter().map(count).collect(),
             awaits_first_commit: !task.state.stores.is_empty()
@@ -190,7 +202,7 @@ impl Worker {
 
     /// Makes the consumer read the inputs of the running tasks.
     pub(super) fn assign_inputs(&mut self) -> Result<()> {
-        let owned = |(id, running): (&TaskId, &Running)| {
+        let owned = |(id, running): (&TaskId, &ActiveTask)| {
             running.inputs.iter().map(|input| (input.clone(), *id)).collect::<Vec<_>>()
         };
         self.owners = self.tasks.iter().flat_map(owned).collect();
@@ -210,13 +222,15 @@ impl Worker {
         Ok(committed.into_iter().filter_map(|(partition, offset)| Some((partition, offset?))).collect())
     }
 
-    /// Passes the committed stream times to the standby tasks, which keep every window until they know them.
+    /// Passes the committed stream times to the standby tasks, which keep every window until they know the stream
+    /// time.
     pub(super) async fn advance_standbys(&mut self) {
         const INTERVAL: Duration = Duration::from_secs(30);
         const TIMEOUT: Duration = Duration::from_millis(500);
         if self.standby_times_read.elapsed() < INTERVAL {
             return;
         }
+
         self.standby_times_read = Instant::now();
         let standbys: Vec<_> = self.restorer.tasks().copied().collect();
         // A failure only delays the expiry.

@@ -99,7 +99,8 @@ impl Cluster {
 
     /// The high watermarks, which include open transactions.
     async fn ends(&self, topics: &[Arc<str>]) -> Result<Offsets> {
-        let asked: Vec<_> = partitions(topics).into_iter().map(|one| (one, OffsetSpec::Latest)).collect();
+        let asked: Vec<_> =
+            partitions(topics).into_iter().map(|partition| (partition, OffsetSpec::Latest)).collect();
         let listed = if asked.is_empty() { HashMap::new() } else { self.admin.list_offsets(&asked).await? };
         listed.into_iter().map(|(partition, end)| Ok((partition, end?.offset))).collect()
     }

@@ -68,10 +68,10 @@ fn normalized(results: Results) -> Results {
     results.into_iter().filter(|(key, _)| !is_closing(key)).map(sorted).collect()
 }
 
-/// The results that are more often in `one` than in `other`.
-fn surplus(one: &Results, other: &Results) -> Results {
+/// The results that are more often in `results` than in `other`.
+fn surplus(results: &Results, other: &Results) -> Results {
     let mut counts = BTreeMap::<_, isize>::new();
-    one.iter().for_each(|row| *counts.entry(row).or_default() += 1);
+    results.iter().for_each(|row| *counts.entry(row).or_default() += 1);
     other.iter().for_each(|row| *counts.entry(row).or_default() -= 1);
     counts.into_iter().filter(|(_, count)| *count > 0).map(|(row, _)| row.clone()).collect()
 }

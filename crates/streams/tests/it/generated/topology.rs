@@ -166,7 +166,7 @@ fn windowed(
         Windows::Session(gap) => grouped
             .windowed_by(SessionWindows::of_inactivity_gap(millis(gap)).grace(grace))
             .emit_strategy(strategy)
-            .aggregate(String::new, add, |key, one, other| add(key, &other, one)),
+            .aggregate(String::new, add, |key, first, second| add(key, &second, first)),
     };
     match emit {
         Emit::Suppressed => table.suppress(Suppressed::until_window_closes(BufferConfig::unbounded())),

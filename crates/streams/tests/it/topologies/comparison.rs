@@ -70,7 +70,7 @@ fn in_one_order(text: &str) -> String {
         held.then(|| (words[0].to_owned(), words[1].to_owned()))
     };
     lines
-        .chunk_by_mut(|one, other| place(one).is_some() && place(one) == place(other))
+        .chunk_by_mut(|left, right| place(left).is_some() && place(left) == place(right))
         .for_each(<[_]>::sort_unstable);
     lines.join("\n")
 }
