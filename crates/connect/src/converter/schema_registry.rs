@@ -85,7 +85,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "schema.registry.ssl.keystore.type",
         Type::String,
         "",
-        "Format of the trust store; detected if unset.",
+        "Format of the key store; detected if unset.",
     ),
     key("schema.registry.ssl.key.password", Type::Password, "", "The password of the key."),
     key("proxy.host", Type::String, "", "An HTTP proxy in front of the registry."),

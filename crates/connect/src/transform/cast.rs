@@ -9,7 +9,7 @@ use super::extract_field::{DEFAULTS, or_default};
 use super::schema_cache::{SchemaCache, with_fields};
 use super::{Part, Transform, require_map, require_struct};
 use crate::config::{Config, ConfigKey, Importance, Type, Validator};
-use crate::data::{Kind, Schema, SchemaRef, Struct, Value};
+use crate::data::{Decimal, Kind, Schema, SchemaRef, Struct, Value};
 use crate::error::{Error, Result};
 use crate::record::ConnectRecord;
 use crate::warnings::Warnings;
@@ -149,7 +149,7 @@ impl Number {
             Value::Float32(value) => Self::Float((*value).into()),
             Value::Float64(value) => Self::Float(*value),
             Value::Boolean(value) => Self::Integer((*value).into()),
-            Value::Decimal(value) => Self::Float(value.to_f64()),
+            Value::Decimal(value) => Self::of_decimal(value, to),
             Value::Date(value) | Value::Time(value) => Self::Integer((*value).into()),
             Value::Timestamp(value) => Self::Integer(*value),
             Value::String(text) => match to {
@@ -162,6 +162,21 @@ impl Number {
             },
             other => Self::Integer(other.as_i64()?),
         })
+    }
+
+    /// Takes the whole part of a decimal from its digits, because an `f64` holds whole numbers exactly only up to 2^53.
+    fn of_decimal(decimal: &Decimal, to: &Kind) -> Self {
+        let rounded = decimal.to_f64();
+        let is_to_integer = matches!(to, Kind::Int8 | Kind::Int16 | Kind::Int32 | Kind::Int64);
+
+        // The range keeps an extreme scale from being printed as a text of that length.
+        if is_to_integer && (1.0..1e19).contains(&rounded.abs()) {
+            let digits = decimal.to_plain_string();
+            if let Some(whole) = digits.split('.').next().and_then(|whole| whole.parse().ok()) {
+                return Self::Integer(whole);
+            }
+        }
+        Self::Float(rounded)
     }
 
     fn integer(&self) -> i64 {
@@ -237,5 +252,24 @@ impl Transform for Cast {
         });
         *data = Struct::of(made, values.collect::<Result<_>>()?)?.into();
         Ok(Some(record))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decimal_keeps_every_digit_of_its_whole_part() {
+        for (unscaled, scale, expected) in [
+            (9_007_199_254_740_993_i128, 0, 9_007_199_254_740_993),
+            (-900_719_925_474_099_399, 2, -9_007_199_254_740_993),
+            (99_999_999_999_999_999_999, 20, 0),
+            (5, 1, 0),
+            (12, -3, 12_000),
+        ] {
+            let decimal = Value::Decimal(Decimal::new(unscaled, scale));
+            assert_eq!(cast(&decimal, &Kind::Int64).unwrap(), Value::Int64(expected));
+        }
     }
 }
