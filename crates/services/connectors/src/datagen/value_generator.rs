@@ -209,8 +209,9 @@ impl Shape {
             (Kind::Text, Choice::Text(generator)) => Value::String(generator.generate(rng.next())),
             (_, Choice::Iteration { start, step, restart }) => {
                 let record_number = i64::try_from(record_number).unwrap_or(i64::MAX);
-                let record_number = restart
-                    .map_or(record_number, |restart| record_number % ((restart - start) / step).max(1));
+                let record_number = restart.map_or(record_number, |restart| {
+                    record_number % restart.saturating_sub(*start).saturating_div(*step).max(1)
+                });
                 self.of_number(start.saturating_add(record_number.saturating_mul(*step)) as f64)
             }
             (_, Choice::Range(low, high)) => {

@@ -133,7 +133,9 @@ impl SinkTask for FileSinkTask {
                 .replace("${partition}", &record.origin.partition.to_string());
             if !self.files.contains_key(&name) {
                 if self.files.len() >= FILES_MAX {
+                    // The next flush commits these lines' offsets, but syncs only the files that are open then.
                     self.write()?;
+                    self.sync()?;
                     self.files.clear();
                 }
                 self.files.insert(name.clone(), (open(&name)?, Vec::new()));
@@ -150,14 +152,18 @@ impl SinkTask for FileSinkTask {
     }
 
     async fn flush(&mut self, _offsets: &SinkOffsets) -> Result<()> {
+        self.sync()
+    }
+}
+
+impl FileSinkTask {
+    fn sync(&self) -> Result<()> {
         for (name, (file, _)) in &self.files {
             file.sync_data().map_err(|error| failed("flush", name, &error))?;
         }
         Ok(())
     }
-}
 
-impl FileSinkTask {
     fn write(&mut self) -> Result<()> {
         for (name, (file, lines)) in &mut self.files {
             let before = file.seek(SeekFrom::End(0)).map_err(|error| failed("write to", name, &error))?;
@@ -192,6 +198,29 @@ mod tests {
             let rotated = folder.path().join("out.1");
             if offset == 0 { std::fs::remove_file(&file) } else { std::fs::rename(&file, rotated) }.unwrap();
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn files_are_synced_before_the_limit_closes_them() {
+        // Linux refuses to sync /dev/null, which makes the attempt visible.
+        let folder = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("/dev/null", folder.path().join("0")).unwrap();
+        let mut task = FileSinkTask::default();
+        let properties =
+            [("file".to_owned(), folder.path().join("${partition}").display().to_string())].into();
+        task.start(SinkTaskContext::default(), &Config::parse(&[KEYS], &properties).unwrap()).await.unwrap();
+
+        let record = |partition| {
+            SinkRecord::new(
+                ConnectRecord::new("t", SchemaAndValue::schemaless(1)),
+                TopicPartition::new("t", partition),
+                0,
+            )
+        };
+        let records = Vec::from_iter((0..=FILES_MAX as i32).map(record));
+        let error = task.put(&records).await.unwrap_err().to_string();
+        assert!(error.contains("cannot flush"), "{error}");
     }
 
     #[tokio::test]
