@@ -1,51 +1,45 @@
-//! A latency histogram.
+//! A histogram of latencies: `hdrhistogram` with [`Duration`] as its unit.
 //!
-//! There are 128 buckets per power of two, so a percentile is accurate to 0.8 % from a nanosecond to an hour,
-//! in a fixed 40 KiB. Invariant: recording a value does not allocate.
+//! A percentile is accurate to 0.8 % from a nanosecond to an hour. Invariant: recording a value does not allocate.
 
 use std::time::Duration;
 
-/// The base-2 logarithm of the number of buckets per power of two.
-const PRECISION_BITS: u32 = 7;
-const SUB_BUCKETS: usize = 1 << PRECISION_BITS;
-/// 2^42 ns is 73 minutes. Longer latencies are clamped to that.
-const BITS_MAX: u32 = 42;
+/// Two decimal digits need 128 buckets per power of two, which is 36 KiB in all.
+const SIGNIFICANT_DIGITS: u8 = 2;
+/// About 73 minutes. Longer latencies are clamped to this value.
+const NANOS_MAX: u64 = (1 << 42) - 1;
 
 /// A histogram of latencies.
 #[derive(Clone)]
 pub struct Histogram {
-    counts: Vec<u64>,
-    total: u64,
+    nanos: hdrhistogram::Histogram<u64>,
+    /// The exact maximum. The buckets know only a rounded one.
     longest: Duration,
 }
 
 impl Default for Histogram {
     fn default() -> Self {
-        let buckets = (BITS_MAX - PRECISION_BITS + 1) as usize * SUB_BUCKETS;
-        Self { counts: vec![0; buckets], total: 0, longest: Duration::ZERO }
+        let nanos = hdrhistogram::Histogram::new_with_max(NANOS_MAX, SIGNIFICANT_DIGITS);
+        Self { nanos: nanos.expect("the bounds are valid"), longest: Duration::ZERO }
     }
 }
 
 impl Histogram {
     /// Records one latency.
     pub fn note(&mut self, latency: Duration) {
-        self.counts[bucket(latency.as_nanos() as u64)] += 1;
-        self.total += 1;
+        self.nanos.saturating_record(latency.as_nanos() as u64);
         self.longest = self.longest.max(latency);
     }
 
     /// Adds the latencies of another histogram.
     pub(crate) fn merge(&mut self, other: &Self) {
-        for (count, more) in self.counts.iter_mut().zip(&other.counts) {
-            *count += more;
-        }
-        self.total += other.total;
+        self.nanos.add(&other.nanos).expect("all histograms have the same bounds");
         self.longest = self.longest.max(other.longest);
     }
 
     /// Returns the number of recorded latencies.
     pub fn count(&self) -> u64 {
-        self.total
+        self.nanos.len()
     }
 
     /// Returns the exact maximum.
@@ -56,35 +50,8 @@ impl Histogram {
     /// Returns the percentile `percent` (0 to 100), or zero if the histogram is empty.
     pub fn percentile(&self, percent: f64) -> Duration {
         assert!((0.0..=100.0).contains(&percent));
-        let rank = ((self.total as f64 * percent / 100.0).ceil() as u64).max(1);
-        let mut seen = 0;
-        for (index, count) in self.counts.iter().enumerate() {
-            seen += count;
-            if seen >= rank {
-                return Duration::from_nanos(upper_end(index)).min(self.longest);
-            }
-        }
-        self.longest
+        Duration::from_nanos(self.nanos.value_at_percentile(percent)).min(self.longest)
     }
-}
-
-/// Values below 128 have a bucket each; above, the highest bit picks the group and the seven below it the bucket.
-fn bucket(nanos: u64) -> usize {
-    let nanos = nanos.min((1 << BITS_MAX) - 1);
-    if nanos < SUB_BUCKETS as u64 {
-        return nanos as usize;
-    }
-    let shift = nanos.ilog2() - PRECISION_BITS;
-    (shift as usize + 1) * SUB_BUCKETS + (nanos >> shift) as usize - SUB_BUCKETS
-}
-
-/// The highest value of a bucket.
-fn upper_end(bucket: usize) -> u64 {
-    if bucket < SUB_BUCKETS {
-        return bucket as u64;
-    }
-    let shift = bucket / SUB_BUCKETS - 1;
-    (((bucket % SUB_BUCKETS + SUB_BUCKETS + 1) as u64) << shift) - 1
 }
 
 #[cfg(test)]
@@ -94,14 +61,15 @@ mod tests {
     #[test]
     fn every_value_lies_in_the_bucket_that_ends_next_above_it() {
         let mut values: Vec<u64> = (0..1000).collect();
-        values.extend((7..BITS_MAX).flat_map(|bit| [(1 << bit) - 1, 1 << bit, (1 << bit) + 1]));
+        values.extend((7..42).flat_map(|bit| [(1 << bit) - 1, 1 << bit, (1 << bit) + 1]));
+        let mut histogram = Histogram::default();
         for value in values {
-            let index = bucket(value);
-            assert!(value <= upper_end(index), "{value}");
-            assert!(index == 0 || value > upper_end(index - 1), "{value}");
-            assert!(upper_end(index) - value <= value / 128, "{value}");
+            let upper_end = histogram.nanos.highest_equivalent(value);
+            assert!(value <= upper_end, "{value}");
+            assert!(upper_end - value <= value / 128, "{value}");
         }
-        assert_eq!(bucket(u64::MAX), Histogram::default().counts.len() - 1);
+        histogram.note(Duration::from_nanos(u64::MAX));
+        assert_eq!(histogram.nanos.max(), NANOS_MAX);
     }
 
     #[test]

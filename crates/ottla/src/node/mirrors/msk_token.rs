@@ -18,8 +18,7 @@ pub(super) fn region_of(address: &str) -> Option<String> {
 
 /// Returns a token that is valid for 15 minutes.
 pub(super) fn token(keys: &AwsCredential, region: &str, now: jiff::Timestamp) -> String {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let hash = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
+    let hash = |text: &str| hex::encode(digest::digest(&digest::SHA256, text.as_bytes()));
     let (host, time) = (format!("kafka.{region}.amazonaws.com"), now.strftime("%Y%m%dT%H%M%SZ").to_string());
     let scope = format!("{}/{region}/kafka-cluster/aws4_request", &time[..8]);
     let credential = format!("{}/{scope}", keys.key_id);
@@ -44,8 +43,10 @@ pub(super) fn token(keys: &AwsCredential, region: &str, now: jiff::Timestamp) ->
     };
     let signature =
         scope.split('/').chain([signed.as_str()]).fold(format!("AWS4{}", keys.secret_key).into_bytes(), sign);
-    BASE64_URL_SAFE_NO_PAD
-        .encode(format!("https://{host}/?{query}&X-Amz-Signature={}&User-Agent=ottla", hex(&signature)))
+    BASE64_URL_SAFE_NO_PAD.encode(format!(
+        "https://{host}/?{query}&X-Amz-Signature={}&User-Agent=ottla",
+        hex::encode(signature)
+    ))
 }
 
 #[cfg(test)]
