@@ -8,6 +8,7 @@ use client::{Admin, Offset, TopicPartition};
 use serde::Serialize;
 
 use crate::offset_snapshot::{self, Backlog, Group, Topics};
+use crate::offset_targets::{self, OffsetTarget, Targets};
 use crate::{Error, ErrorKind, Position, Result, Session, position, records, time};
 
 /// A group as a whole. Its figures are `None` if it reads no topic.
@@ -433,25 +434,28 @@ pub async fn plan_reset(
     if shift.is_none() {
         to.check_reached(logs.values().map(|log| log.end))?;
     }
-    let resolved = to.resolve(admin, &logs).await?;
-    let plan = logs.iter().map(|(partition, log)| {
-        let offset = current.get(partition);
-        let new = match (shift, offset) {
-            (None, _) => resolved[partition],
-            (Some(count), Some(offset)) => offset.saturating_add(count).min(log.end).max(log.start),
+
+    let mut targets = Targets::new();
+    for (partition, log) in &logs {
+        let target = match (shift, current.get(partition)) {
+            (None, _) => to.target(log),
+            (Some(count), Some(offset)) => OffsetTarget::shifted(*offset, count),
             (Some(_), None) => {
                 return Err(Error::invalid(format!("The group has no offset in {partition} to shift.")));
             }
         };
-        Ok(OffsetReset {
-            topic: partition.topic.to_string(),
-            partition: partition.partition.0,
-            offset: offset.copied(),
-            new_offset: new,
-            new_lag: log.end - new,
-        })
+        targets.insert(partition.clone(), target);
+    }
+
+    let resolved = offset_targets::resolve_in_logs(admin, &targets, &logs).await?;
+    let plan = resolved.iter().map(|(partition, resolved)| OffsetReset {
+        topic: partition.topic.to_string(),
+        partition: partition.partition.0,
+        offset: current.get(partition).copied(),
+        new_offset: resolved.offset.0,
+        new_lag: logs[partition].end - resolved.offset.0,
     });
-    plan.collect()
+    Ok(plan.collect())
 }
 
 /// Commits exactly these offsets, which [`plan_reset`] has computed.

@@ -17,6 +17,7 @@ pub mod groups;
 pub mod lineage;
 pub mod mirrors;
 pub mod offset_snapshot;
+pub mod offset_targets;
 mod position;
 #[cfg(feature = "services")]
 pub mod queries;

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::str::FromStr;
 
-use client::{Admin, OffsetSpec, TopicPartition};
+use client::{Admin, TopicPartition};
 
 use crate::offset_snapshot::{self, Topics};
+use crate::offset_targets::{self, OffsetTarget};
 use crate::{Error, ErrorKind, Result, records, time};
 
 /// The offsets that each partition holds.
@@ -69,27 +70,20 @@ impl Position {
 
     /// Returns its offset in each partition.
     pub(crate) async fn resolve(self, admin: &Admin, logs: &Logs) -> Result<HashMap<TopicPartition, i64>> {
-        let mut at_time = HashMap::new();
-        if let Self::Time(ms) = self {
-            let wanted: Vec<_> =
-                logs.keys().map(|partition| (partition.clone(), OffsetSpec::Timestamp(ms))).collect();
-            at_time = admin.list_offsets(&wanted).await?;
+        let targets = logs.iter().map(|(partition, log)| (partition.clone(), self.target(log))).collect();
+        let resolved = offset_targets::resolve_in_logs(admin, &targets, logs).await?;
+        Ok(resolved.into_iter().map(|(partition, resolved)| (partition, resolved.offset.0)).collect())
+    }
+
+    /// Returns what this position means in a partition that holds the offsets `log`.
+    pub(crate) fn target(self, log: &Range<i64>) -> OffsetTarget {
+        match self {
+            Self::Oldest => OffsetTarget::Earliest,
+            Self::Newest | Self::End => OffsetTarget::Latest,
+            Self::Offset(offset) | Self::Forward(offset) => OffsetTarget::Offset(offset),
+            Self::Back(count) => OffsetTarget::Offset(log.end.saturating_sub(count)),
+            Self::Time(ms) => OffsetTarget::Time(ms),
         }
-        let mut offsets = HashMap::new();
-        for (partition, log) in logs {
-            let offset = match self {
-                Self::Oldest => log.start,
-                Self::Newest | Self::End => log.end,
-                Self::Offset(offset) | Self::Forward(offset) => offset,
-                Self::Back(count) => log.end.saturating_sub(count),
-                Self::Time(_) => {
-                    let listed = at_time.remove(partition).ok_or_else(|| no_leader(partition))??;
-                    if listed.offset.0 < 0 { log.end } else { listed.offset.0 }
-                }
-            };
-            offsets.insert(partition.clone(), offset.min(log.end).max(log.start));
-        }
-        Ok(offsets)
     }
 
     /// Like [`Self::resolve`], for where reading stops. That may be beyond the end, unless it has the size of a timestamp.
