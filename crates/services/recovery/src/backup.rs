@@ -1,4 +1,5 @@
-//! Saves what the segments in the store do not tell: topics, configs, ACLs, quotas, group offsets and compacted topics.
+//! Saves what the segments in the store do not contain: topics, configs, ACLs, quotas, group offsets and compacted
+//! topics.
 
 mod groups_and_rules;
 mod mirrored;
@@ -26,7 +27,8 @@ use super::{incarnation, journal, takeover, value};
 use groups_and_rules::{check_coordinators, save_groups, save_rules};
 use renewal::LastBackup;
 
-/// A piece that no backup names is deleted after this long. Another broker may be about to name it.
+/// A piece (a file of a compacted topic's records) that no backup lists is deleted after this long. The delay protects
+/// the pieces of a backup that another broker is still writing.
 const UNUSED_MS: i64 = 600_000;
 
 /// How many generations of a backup are kept.
@@ -44,6 +46,7 @@ pub struct Backup {
     written: AtomicI64,
     deleted_topic_retention_ms: i64,
     owner: OwnerCache,
+    /// The last backup, if it was complete. The next one may then only need to renew its time.
     last: Mutex<Option<LastBackup>>,
 }
 
@@ -106,12 +109,18 @@ impl Backup {
     /// Those of [`Backup::run`].
     pub async fn run_on(&self, api: &dyn ClusterApi) -> Result<Vec<String>> {
         let last = self.last.lock().take();
-        let (time, (cluster_id, brokers)) = (api.now_ms(), api.brokers().await?);
-        let topics = if brokers.first() == Some(&self.broker) { api.topics().await? } else { Vec::new() };
+        let time = api.now_ms();
+        let (cluster_id, brokers) = api.brokers().await?;
+        if brokers.first() != Some(&self.broker) {
+            return Ok(Vec::new());
+        }
+
+        let topics = api.topics().await?;
         let Some(incarnation) = incarnation(&topics) else { return Ok(Vec::new()) };
-        let (folder, own) =
-            (Folder::of(&self.prefix, incarnation), takeover::identity(cluster_id.clone(), &topics));
+        let folder = Folder::of(&self.prefix, incarnation);
+        let own = takeover::identity(cluster_id.clone(), &topics);
         check_coordinators(&topics)?;
+
         let journal = journal::Journal::read(api, &topics).await?;
         let mut cluster = Cluster {
             cluster_id,
@@ -128,38 +137,45 @@ impl Backup {
                 "everything while a restore is incomplete: topic {name} is still closed"
             )]);
         }
+
         for (name, topic) in &mut cluster.topics {
             let matches = |entry: &String| {
                 entry.strip_suffix('*').map_or(entry == name, |prefix| name.starts_with(prefix))
             };
             topic.is_compacted &= !self.excluded.iter().any(matches);
         }
+
         let last = last.filter(|last| last.is_current(incarnation, time));
         let mut previous = match &last {
             Some(last) => last.saved.clone(),
             None => self.read_previous(&folder).await?,
         };
         mirrored::forget_truncated(api, &mut cluster, &mut previous).await?;
+
         // Offsets come before records, so that none is ahead of what is saved of a compacted topic.
         if let Some(session) = api.session() {
             save_groups(session.admin().await?, &mut cluster, &previous).await?;
             save_rules(session, &mut cluster).await?;
         }
         let mut left_out = save_offsets(api, &mut cluster, &previous).await?;
-        left_out.extend(cluster.is_restore_unfinished.then(|| {
-            format!(
+        if cluster.is_restore_unfinished {
+            left_out.push(format!(
                 "what `ottla restore` has not restored; run it again, or delete the topic {} to do without",
                 journal::TOPIC
-            )
-        }));
+            ));
+        }
+
         self.check_owner(&own).await?;
         if let Some(last) = last {
             if left_out.is_empty() && self.renew(&folder, last, &cluster).await? {
                 return Ok(left_out);
             }
+
+            // A full backup builds on what the store has, and not on the copy in memory.
             previous = self.read_previous(&folder).await?;
             mirrored::forget_truncated(api, &mut cluster, &mut previous).await?;
         }
+
         let observed = cluster.clone();
         left_out.extend(self.write_full(api, incarnation, &own, &journal, &mut cluster, &previous).await?);
         if left_out.is_empty() && has_all_compacted_records(&cluster) {
@@ -168,6 +184,7 @@ impl Backup {
         Ok(left_out)
     }
 
+    /// Reads the last backup. A missing or damaged one counts as empty.
     async fn read_previous(&self, folder: &Folder) -> Result<Cluster> {
         match folder.read(&*self.store).await {
             Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => Ok(Cluster::default()),
@@ -188,17 +205,21 @@ impl Backup {
         let folder = Folder::of(&self.prefix, incarnation);
         let objects = self.store.list(&folder.0).await?;
         let stored = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
+
         let mut lost = self.vanished_topics(cluster, previous).await?;
         let mut left_out =
             self.save_compacted(api, &folder, (&mut *cluster, previous), &stored, &mut lost).await?;
         mirrored::retain_own(api, &mut lost).await?;
         cluster.deleted_topics = self.deleted_topics(api, cluster.time, previous).await?;
+
+        // Copying records takes time, in which another cluster may have taken the store.
         self.check_owner(own).await?;
         cluster.set_aside = self.still_set_aside(previous, journal).await?;
         if !lost.is_empty() {
             cluster.set_aside.push(self.set_aside(incarnation, previous, lost).await?);
         }
         left_out.extend(cluster.set_aside.iter().map(|set_aside| self.describe(set_aside)));
+
         folder.write(&*self.store, cluster).await?;
         self.written.store(cluster.time, Relaxed);
         self.delete_unused(&folder, cluster, &objects).await?;
@@ -217,6 +238,7 @@ impl Backup {
         }
         // A topic that was deleted during this backup is still in it, but without its records and group offsets.
         let present: BTreeSet<_> = api.topics().await?.iter().map(|topic| topic.id.0.to_string()).collect();
+
         let mut all = previous.deleted_topics.clone();
         for (name, topic) in &previous.topics {
             let is_new =
@@ -225,6 +247,7 @@ impl Backup {
                 all.push(previous.extract(name, time));
             }
         }
+
         all.retain(|deleted| {
             !present.contains(&deleted.topic.id)
                 && time - deleted.missing_since < self.deleted_topic_retention_ms
@@ -240,16 +263,19 @@ impl Backup {
         }
     }
 
-    /// Deletes the oldest generations, and the pieces that no other needs. `objects` was listed before `latest` was written.
+    /// Deletes the oldest generations, and the pieces that no kept generation needs. `objects` was listed before
+    /// `latest` was written.
     async fn delete_unused(&self, folder: &Folder, latest: &Cluster, objects: &[StoredObject]) -> Result<()> {
         let generations = folder.generations(objects);
         let (kept, expired) = generations.split_at(generations.len().min(GENERATIONS - 1));
+
         let old = objects.iter().filter(|object| object.modified.0 < latest.time - UNUSED_MS);
         let mut unused: BTreeSet<_> = old.map(|object| object.key.clone()).collect();
         unused.remove(&folder.cluster_key());
         for key in folder.pieces_of(latest).iter().chain(&generations) {
             unused.remove(key);
         }
+
         for key in kept {
             if unused.is_empty() {
                 break;
@@ -262,13 +288,15 @@ impl Backup {
                 unused.remove(&piece);
             }
         }
+
         for key in expired.iter().chain(&unused) {
             self.store.delete(key).await?;
         }
         Ok(())
     }
 
-    /// Returns what was left out. Adds the topics that have lost saved records to `lost`.
+    /// Saves the records of the compacted topics, and returns what was left out. Adds the topics that have lost saved
+    /// records to `lost`.
     async fn save_compacted(
         &self,
         api: &dyn ClusterApi,
@@ -280,19 +308,23 @@ impl Backup {
         if !cluster.topics.values().any(|topic| topic.is_compacted) {
             return Ok(Vec::new());
         }
-        let (mut left_out, too_large) = (Vec::new(), api.topics_larger_than(self.compacted_max_bytes).await?);
-        // Each backup reads one piece of the one before.
+        let mut left_out = Vec::new();
+        let too_large = api.topics_larger_than(self.compacted_max_bytes).await?;
+
+        // Each backup verifies the checksum of one piece of the previous backup, chosen by the time.
         let pieces = folder.pieces_of(previous);
         let sample = pieces.get(crc32c(&cluster.time.to_be_bytes()) as usize % pieces.len().max(1));
         let round = Round { api, time: cluster.time, stored, sample };
+
         for (name, topic) in cluster.topics.iter_mut().filter(|(_, topic)| topic.is_compacted) {
             let is_too_large = too_large.contains(name.as_str());
-            left_out.extend(is_too_large.then(|| {
-                format!(
+            if is_too_large {
+                left_out.push(format!(
                     "new records of {name}: a partition is larger than ottla.backup.compacted.max.bytes; raise that, or name \
                      the topic in ottla.backup.compacted.exclude"
-                )
-            }));
+                ));
+            }
+
             let before = previous.topics.get(name).filter(|before| before.id == topic.id);
             for (index, partition) in topic.partitions.iter_mut().enumerate() {
                 let place = Place { store: &*self.store, folder, topic: name, topic_id: &topic.id, index };
@@ -302,13 +334,18 @@ impl Backup {
                     {
                         Ok((updated, continuity)) => {
                             *partition = updated;
-                            lost.extend((continuity == Continuity::Lost).then(|| name.clone()));
+                            if continuity == Continuity::Lost {
+                                lost.insert(name.clone());
+                            }
                             continue;
                         }
                         Err(error) => left_out.push(format!("new records of {name}-{index}: {error}")),
                     }
                 }
-                before.into_iter().for_each(|before| partition.keep_records_of(before));
+
+                if let Some(before) = before {
+                    partition.keep_records_of(before);
+                }
                 // The next backup must compare the log again.
                 partition.leader_epoch = -1;
             }
@@ -354,7 +391,7 @@ impl Round<'_> {
     }
 }
 
-/// An open transaction ends the copy of a partition early.
+/// Returns whether every compacted partition was copied to its end. An open transaction ends a copy early.
 fn has_all_compacted_records(cluster: &Cluster) -> bool {
     let compacted = cluster.topics.values().filter(|topic| topic.is_compacted);
     compacted
@@ -362,6 +399,7 @@ fn has_all_compacted_records(cluster: &Cluster) -> bool {
         .all(|partition| partition.complete_at == cluster.time || partition.start == partition.end)
 }
 
+/// Describes the topics that a backup includes, still without their offsets and records.
 async fn saved_topics(
     api: &dyn ClusterApi,
     mut topics: Vec<TopicDescription>,
@@ -369,6 +407,7 @@ async fn saved_topics(
     topics.retain(|topic| !topic.internal && ![METADATA_TOPIC, journal::TOPIC].contains(&&*topic.name));
     let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
     let configs = api.topic_configs(&names).await?;
+
     let saved = topics.iter().zip(configs).map(|(topic, configs)| {
         let mut own = overrides(&configs, ConfigSource::DynamicTopic);
         // The next cluster may have other defaults, with which it would delete restored records.
@@ -377,21 +416,13 @@ async fn saved_topics(
                 && entry.source != ConfigSource::Default
         });
         own.extend(inherited.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?))));
+
         let is_tiered = value(&configs, "remote.storage.enable") == Some("true");
+        let partitions = || topic.partitions.iter();
         let saved = Topic {
             id: topic.id.0.to_string(),
-            replication_factor: topic
-                .partitions
-                .iter()
-                .map(|partition| partition.replicas.len())
-                .min()
-                .unwrap_or(1),
-            leader_epoch: topic
-                .partitions
-                .iter()
-                .map(|partition| partition.leader_epoch.0)
-                .max()
-                .unwrap_or(0),
+            replication_factor: partitions().map(|partition| partition.replicas.len()).min().unwrap_or(1),
+            leader_epoch: partitions().map(|partition| partition.leader_epoch.0).max().unwrap_or(0),
             is_tiered,
             is_compacted: !is_tiered
                 && value(&configs, "cleanup.policy").is_some_and(|policy| policy.contains("compact")),
@@ -401,7 +432,7 @@ async fn saved_topics(
             is_in_no_backup: false,
             truncation: None,
             configs: own,
-            partitions: (topic.partitions.iter())
+            partitions: partitions()
                 .map(|partition| Partition { leader_epoch: partition.leader_epoch.0, ..Partition::default() })
                 .collect(),
         };
@@ -410,7 +441,8 @@ async fn saved_topics(
     Ok(saved.collect())
 }
 
-/// The configs that were set at one level. Throttles belong to a reassignment of this cluster.
+/// Returns the configs that were set at one level, without replication throttles, which belong to a reassignment in
+/// this cluster.
 fn overrides(configs: &[ConfigEntry], source: ConfigSource) -> Configs {
     let set = configs
         .iter()
@@ -418,7 +450,8 @@ fn overrides(configs: &[ConfigEntry], source: ConfigSource) -> Configs {
     set.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?))).collect()
 }
 
-/// Notes where partitions begin and end. One without a leader keeps what the previous backup says.
+/// Records where partitions begin and end, and returns what was left out. A partition without a leader keeps the
+/// offsets of the previous backup.
 async fn save_offsets(
     api: &dyn ClusterApi,
     cluster: &mut Cluster,
@@ -434,16 +467,15 @@ async fn save_offsets(
     };
     let (all, tiered) = (partitions(|_| true), partitions(|topic| topic.is_tiered));
     let last_uploaded = api.offsets(&tiered, OffsetSpec::LatestTiered).await?;
-    let (starts, ends) =
-        (api.offsets(&all, OffsetSpec::Earliest).await?, api.offsets(&all, OffsetSpec::Latest).await?);
+    let starts = api.offsets(&all, OffsetSpec::Earliest).await?;
+    let ends = api.offsets(&all, OffsetSpec::Latest).await?;
+
     let mut left_out = Vec::new();
     for (name, topic) in &mut cluster.topics {
         let before = previous.topics.get(name).filter(|before| before.id == topic.id);
         for (index, partition) in topic.partitions.iter_mut().enumerate() {
-            let (key, before) = (
-                TopicPartition::new(name.as_str(), index as i32),
-                before.and_then(|before| before.partitions.get(index)),
-            );
+            let key = TopicPartition::new(name.as_str(), index as i32);
+            let before = before.and_then(|before| before.partitions.get(index));
             (partition.start, partition.end) = match (starts.get(&key), ends.get(&key)) {
                 (Some(start), Some(end)) => (*start, *end),
                 _ => {
@@ -451,11 +483,13 @@ async fn save_offsets(
                     before.map_or((0, 0), |before| (before.start, before.end))
                 }
             };
-            // A replica that has lost its log reports a lower end until it has read this one.
-            partition.end = before
-                .filter(|_| topic.is_tiered)
-                .map_or(partition.end, |before| before.end.max(partition.end));
-            let earlier = before.filter(|_| topic.is_tiered).map_or(0, |before| before.uploaded);
+
+            let tiered_before = before.filter(|_| topic.is_tiered);
+            if let Some(before) = tiered_before {
+                // A replica that has lost its log reports a lower end until it has read this backup.
+                partition.end = partition.end.max(before.end);
+            }
+            let earlier = tiered_before.map_or(0, |before| before.uploaded);
             partition.uploaded = last_uploaded.get(&key).map_or(earlier, |last| last + 1);
         }
     }

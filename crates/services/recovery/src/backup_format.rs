@@ -24,6 +24,7 @@ const FILE: &str = "cluster.json";
 
 pub(super) type Configs = BTreeMap<String, String>;
 
+/// The contents of `cluster.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Cluster {
     pub(super) cluster_id: String,
@@ -51,7 +52,8 @@ pub(super) struct Cluster {
     /// The backups with records that this cluster has lost, until they are restored or deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) set_aside: Vec<SetAside>,
-    /// This is such a backup. It has only those topics, and is restored only on request.
+    /// Whether this backup holds set-aside records. It then has only the affected topics, and is restored only on
+    /// request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_set_aside: bool,
     /// The topics that were deleted within the last `orphan.grace.ms`.
@@ -63,9 +65,9 @@ pub(super) struct Cluster {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct DeletedTopic {
     pub(super) name: String,
-    /// When that backup began, in milliseconds since 1970.
+    /// When the last backup with the topic began, in milliseconds since 1970.
     pub(super) saved_at: i64,
-    /// When the first backup without it began.
+    /// When the first backup without the topic began.
     pub(super) missing_since: i64,
     pub(super) topic: Topic,
     /// The groups' offsets in this topic.
@@ -102,6 +104,7 @@ impl Cluster {
     }
 }
 
+/// A backup of its own with saved records that the cluster has lost, and the topics of those records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct SetAside {
     pub(super) id: String,
@@ -118,7 +121,7 @@ pub(super) struct Topic {
     /// The effective `delete.retention.ms`. Only the running backup needs it.
     #[serde(skip)]
     pub(super) tombstone_retention_ms: i64,
-    /// Only a restore sets it, for a topic of which the store has only segments.
+    /// Whether the store has only segments of this topic. Only a restore sets this field.
     #[serde(skip)]
     pub(super) is_in_no_backup: bool,
     /// Changes when a mirror truncates the topic.
@@ -170,7 +173,7 @@ impl Partition {
     }
 }
 
-/// The records of the offsets `from..to`.
+/// A file with the records of a compacted partition at the offsets `from..to`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Piece {
     pub(super) from: i64,
@@ -182,13 +185,14 @@ pub(super) struct Piece {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Group {
     pub(super) is_share: bool,
-    /// Each with its topic and partition.
+    /// The topic, the partition and the offset of each commit.
     pub(super) offsets: Vec<(String, i32, i64)>,
-    /// Of a share group: how many records after each start offset were not completed, if that was known.
+    /// For a share group, how many records after each start offset were not completed, if that was known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) lags: Vec<Option<i64>>,
 }
 
+/// The outer object of `cluster.json`. The checksum covers the text of `cluster`.
 #[derive(Serialize, Deserialize)]
 struct Envelope<'a> {
     format: u32,
@@ -265,7 +269,7 @@ impl Folder {
         parse().map_err(|reason| StoreError::Unusable { key, reason })
     }
 
-    /// Reads the backup's time from the start of its file, which verifies nothing.
+    /// Reads the backup's time from the first bytes of its file, without verifying the checksum.
     pub(super) async fn peek_time(&self, store: &dyn RemoteStore) -> Option<i64> {
         const HEAD_BYTES: u64 = 128;
         let head = store.get(&self.cluster_key(), Some(0..HEAD_BYTES)).await.ok()?;

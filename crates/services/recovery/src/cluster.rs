@@ -15,8 +15,8 @@ use tokio::sync::OnceCell;
 
 use crate::ReplicaStatus;
 
-/// The limit on a decompressed batch, and on a record as JSON. The backup runs in the broker's process, which holds a
-/// few copies of such a record.
+/// The size limit of a decompressed batch, and of a record as JSON. The backup runs in the broker's process, and holds
+/// a few copies of each record in memory.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 
 /// The response to a request, after retries.
@@ -89,7 +89,7 @@ impl<'a> Connected<'a> {
         Self { session, producer: OnceCell::new() }
     }
 
-    /// Waits until some of these partitions' topics do not exist, and returns those.
+    /// Waits until some topics of these partitions no longer exist, and returns those topics.
     async fn await_deletion(
         &self,
         partitions: &[(TopicPartition, OffsetSpec)],
@@ -202,12 +202,15 @@ impl ClusterApi for Connected<'_> {
         max_bytes: usize,
     ) -> Reply<'_, (Vec<ConsumerRecord>, i64)> {
         Box::pin(async move {
-            let (mut reader, index) =
-                (Reader::new(self.session, &partition.topic, true).await?, partition.partition.0);
+            let mut reader = Reader::new(self.session, &partition.topic, true).await?;
+            let index = partition.partition.0;
             reader.consumer.limit_decompression(BATCH_BYTES_MAX);
             let stable =
                 reader.consumer.end_offsets(&[partition]).await?.into_values().next().map_or(0, |end| end.0);
-            let (end, mut records, mut bytes) = (offsets.end.min(stable).max(offsets.start), Vec::new(), 0);
+            let end = offsets.end.min(stable).max(offsets.start);
+
+            let mut records = Vec::new();
+            let mut bytes = 0;
             reader.start([Span::new(index, offsets.start, end)])?;
             while !reader.open.is_empty() && bytes < max_bytes {
                 let mut too_large = None;
@@ -228,14 +231,15 @@ impl ClusterApi for Connected<'_> {
                     )));
                 }
             }
+
             Ok((records, reader.open.get(&index).map_or(end, |span| span.from)))
         })
     }
 
     fn write(&self, records: Vec<Record>) -> Reply<'_, ()> {
         Box::pin(async move {
-            let (producer, mut deliveries) =
-                (self.producer.get_or_try_init(|| self.session.producer()).await?, Vec::new());
+            let producer = self.producer.get_or_try_init(|| self.session.producer()).await?;
+            let mut deliveries = Vec::new();
             for record in records {
                 deliveries.push(producer.send(record).await?);
             }
@@ -266,6 +270,7 @@ fn json_bytes(record: &ConsumerRecord) -> usize {
             if is_text { bytes.iter().map(escaped_bytes).sum() } else { bytes.len().div_ceil(3) * 4 };
         FIELD_OVERHEAD + encoded
     };
+
     let headers = record
         .headers
         .iter()

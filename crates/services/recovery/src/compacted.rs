@@ -13,7 +13,7 @@ use super::service_records::{is_marker, is_session_key};
 
 /// A piece ends after this many bytes.
 const PIECE_BYTES: usize = 16 << 20;
-/// So many small pieces after the base are merged.
+/// The pieces after the base (the last complete copy) are merged when there are this many small ones.
 const SMALL_PIECES_MAX: usize = 16;
 /// Later pieces may exceed the base by this much before all is copied again.
 const GROWTH_BYTES: usize = 1 << 20;
@@ -38,8 +38,8 @@ impl Place<'_> {
         self.folder.piece_key(self.topic_id, self.index, piece)
     }
 
-    /// Adds the records up to `partition.end` to its pieces. An open transaction ends the copy early. `began` is before
-    /// `partition.end` was read.
+    /// Adds the records up to `partition.end` to the partition's pieces. An open transaction ends the copy early.
+    /// `began` is a time before `partition.end` was read.
     pub(super) async fn save(
         &self,
         cluster: &dyn ClusterApi,
@@ -49,10 +49,10 @@ impl Place<'_> {
     ) -> Result<()> {
         let saved_end =
             |partition: &Partition| partition.pieces.last().map_or(partition.start, |last| last.to);
-        // The pieces of earlier releases may lack tombstones.
+        // A `complete_at` of 0 marks the pieces of an earlier release, which may lack tombstones.
         if saved_end(partition) != partition.end || partition.complete_at == 0 {
-            // Compaction removes a tombstone no sooner than `delete.retention.ms` after it was written. One that is
-            // removed before it is saved would leave its key in the older pieces.
+            // Compaction removes a tombstone no sooner than `delete.retention.ms` after it was written. If a tombstone
+            // is removed before it is saved, its key stays alive in the older pieces.
             let has_every_tombstone = |since: i64| cluster.now_ms() - since < tombstone_retention_ms;
             let (base, later) = partition.pieces.split_at(partition.base.min(partition.pieces.len()));
             let size = |pieces: &[Piece]| pieces.iter().map(|piece| piece.size).sum::<usize>();
@@ -61,36 +61,46 @@ impl Place<'_> {
                 && saved_end(partition) <= partition.end
                 && partition.complete_at > 0
                 && has_every_tombstone(partition.complete_at);
+
             if is_incremental {
                 self.merge_small_pieces(partition).await?;
                 self.append(cluster, partition).await?;
             }
+
+            // The time is checked again, because a tombstone may have expired during the incremental copy.
             if !is_incremental || !has_every_tombstone(partition.complete_at) {
                 partition.pieces.clear();
                 self.append(cluster, partition).await?;
             }
         }
+
         if saved_end(partition) == partition.end {
             partition.complete_at = began;
         }
         Ok(())
     }
 
-    /// Joins the last pieces if they are many. They are read from the store, since the log may have lost their tombstones.
+    /// Joins the last pieces if there are many small ones. The records are read from the store, since the log may have
+    /// lost their tombstones.
     async fn merge_small_pieces(&self, partition: &mut Partition) -> Result<()> {
         let mut size = 0;
-        let is_small = |piece: &&Piece| {
+        let mut count = 0;
+        for piece in partition.pieces.iter().skip(partition.base).rev() {
             size += piece.size;
-            size <= PIECE_BYTES
-        };
-        let count = partition.pieces.iter().skip(partition.base).rev().take_while(is_small).count();
+            if size > PIECE_BYTES {
+                break;
+            }
+            count += 1;
+        }
         if count < SMALL_PIECES_MAX {
             return Ok(());
         }
-        let (small, mut lines) = (partition.pieces.split_off(partition.pieces.len() - count), String::new());
+
+        let small = partition.pieces.split_off(partition.pieces.len() - count);
+        let mut lines = String::new();
         for piece in &small {
             match self.read(piece).await {
-                // The next copy is then a complete one.
+                // Without pieces, the next copy is a complete one.
                 Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => {
                     partition.pieces.clear();
                     return Ok(());
@@ -129,6 +139,7 @@ impl Place<'_> {
                 has_holes = self.copy(cluster, partition, cluster.end_of(&self.partition()).await?).await?;
             }
         }
+
         partition.end = partition.pieces.last().map_or(partition.end, |last| last.to.max(partition.end));
         if is_complete_copy {
             partition.base = partition.pieces.len();
@@ -148,6 +159,7 @@ impl Place<'_> {
             has_holes |= (records.len() as i64) < to - from;
             partition.last_record =
                 records.last().map(|last| (last.offset.0, checksum_of(last))).or(partition.last_record);
+
             let kept = records.iter().filter(|record| !is_session_key(record));
             partition.pieces.push(
                 self.write(from..to, kept.map(|record| record_line::line(record) + "\n").collect()).await?,
@@ -213,9 +225,11 @@ impl Place<'_> {
         Ok(oldest)
     }
 
-    /// Reads the saved records, and returns their former offsets. With a `target`, they belong in its partition from the
-    /// given offset on: those that it has are compared, and the others are written. Pieces that cannot be read are added
-    /// to `damage`. `adapt` gets each record first.
+    /// Reads the saved records, and returns their former offsets.
+    ///
+    /// `target` is a cluster and the offset at which the records begin in its partition. The records that the
+    /// partition has already are compared, and the others are written. Pieces that cannot be read are added to
+    /// `damage`. `adapt` may change each record before it is compared or written.
     pub(super) async fn restore(
         &self,
         partition: &Partition,
@@ -233,6 +247,7 @@ impl Place<'_> {
             }
             offsets.extend(former);
         }
+
         match target {
             Some((cluster, start))
                 if cluster.end_of(&self.partition()).await? != start + offsets.len() as i64 =>
@@ -243,7 +258,7 @@ impl Place<'_> {
         }
     }
 
-    /// Writes those of the records from offset `first` on that the partition lacks.
+    /// Writes the records that the partition lacks. The first of `records` belongs at offset `first`.
     async fn complete(&self, cluster: &dyn ClusterApi, first: i64, mut records: Vec<Record>) -> Result<()> {
         let end = cluster.end_of(&self.partition()).await?.clamp(first, first + records.len() as i64);
         if first < end {
@@ -256,6 +271,7 @@ impl Place<'_> {
                 return Err(self.has_other_records());
             }
         }
+
         let rest = records.split_off((end - first) as usize);
         if rest.is_empty() { Ok(()) } else { cluster.write(rest).await }
     }
@@ -268,8 +284,8 @@ impl Place<'_> {
         }
     }
 
-    /// Compares the log with the pieces. A power loss or an unclean election may have replaced its last records, and both
-    /// begin a leader epoch.
+    /// Compares the log with the pieces. A power loss or an unclean election may have replaced the log's last records,
+    /// but both begin a new leader epoch.
     pub(super) async fn continuity(
         &self,
         cluster: &dyn ClusterApi,
@@ -283,6 +299,7 @@ impl Place<'_> {
         if before.leader_epoch == now.leader_epoch {
             return Ok(Continuity::Same);
         }
+
         let Some((offset, checksum)) =
             before.last_record.filter(|(offset, _)| (now.start..saved_end).contains(offset))
         else {
@@ -299,6 +316,7 @@ impl Place<'_> {
 /// How a log relates to its saved records.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Continuity {
+    /// The log continues the saved records.
     Same,
     /// The last saved record is gone, which compaction may explain.
     Unknown,

@@ -6,8 +6,8 @@ use super::backup_format::Configs;
 use super::inventory::Extent;
 use super::value;
 
-/// Lets a compacted topic take its saved records with their timestamps, uncompressed. No operator chooses these limits, so they also show that a
-/// restore was interrupted.
+/// The configs that let a compacted topic take its saved records, uncompressed and with their timestamps. No operator
+/// chooses these limits, so they also show that a restore was interrupted.
 pub(super) const WHILE_WRITING: [(&str, &str); 4] = [
     ("message.timestamp.before.max.ms", "9223372036854775806"),
     ("message.timestamp.after.max.ms", "9223372036854775806"),
@@ -36,7 +36,8 @@ pub(super) fn changes_to(present: &[ConfigEntry], wanted: &Configs) -> Vec<(Stri
 
 /// A retention limit that would at once delete restored records.
 ///
-/// It may be older than the last change of the topic, and the records have aged since the cluster was lost.
+/// The limit is from the backup, so it may predate the last change of the topic. The records have also aged since the
+/// cluster was lost.
 pub(super) struct Limit {
     pub(super) name: &'static str,
     value: i64,
@@ -51,7 +52,8 @@ impl Limit {
     }
 }
 
-/// Returns the limits that records of this age, followed by so many bytes, have reached.
+/// Returns the retention limits that would delete the oldest records, which have the age `age_ms` and are followed by
+/// `bytes` newer bytes.
 pub(super) fn reached_limits(present: &[ConfigEntry], age_ms: Option<i64>, bytes: Option<i64>) -> Vec<Limit> {
     let reached = |(name, reached): (&'static str, Option<i64>)| {
         let value = value(present, name)?.parse().ok()?;
@@ -70,7 +72,9 @@ pub(super) fn lift_retention<'a>(
     let age_ms = oldest().map(|(_, (_, timestamp))| now_ms.saturating_sub(timestamp)).max();
     let newer_bytes =
         oldest().map(|(bytes, (size, _))| i64::try_from(bytes - size).unwrap_or(i64::MAX)).max();
-    let (limits, mut changes) = (reached_limits(present, age_ms, newer_bytes), Vec::new());
+
+    let limits = reached_limits(present, age_ms, newer_bytes);
+    let mut changes = Vec::new();
     for limit in &limits {
         changes.push((limit.name.to_owned(), ConfigChange::Set("-1".to_owned())));
         let local = format!("local.{}", limit.name);

@@ -15,7 +15,7 @@ use storage::remote::{
 
 use super::backup_format::{Folder, Topic};
 
-/// Requests in flight.
+/// The most segments that are checked at the same time.
 const CONCURRENCY: usize = 32;
 
 /// A listing of the store.
@@ -42,9 +42,9 @@ type Sizes = BTreeMap<ObjectKind, u64>;
 /// A segment with a missing or corrupt object.
 #[derive(Clone, Debug)]
 pub(super) struct Damaged {
-    /// It has one offset if its manifest cannot be read.
+    /// The segment. If its manifest cannot be read, its range is only its start offset.
     pub(super) segment: RemoteSegment,
-    /// Whether it has a manifest. Without one, its upload may never have finished.
+    /// Whether the segment has a manifest. Without one, its upload may never have finished.
     pub(super) was_complete: bool,
     pub(super) reason: StoreError,
 }
@@ -56,10 +56,11 @@ pub(super) struct Extent {
     pub(super) spans: Vec<storage::remote::Span>,
     /// The last segment of the latest leader. It may be below the saved log start offset.
     pub(super) newest: Option<Arc<RemoteSegment>>,
-    /// The segments among those whose indexes and manifest are still to be written.
+    /// The segments that were rebuilt from their `.log` object. Their indexes and manifests are still to be written.
     pub(super) rebuilt: Vec<Rebuilt>,
     pub(super) damaged: Vec<Damaged>,
-    /// The gaps of an earlier restore that no record follows. They would hide objects that were put back since.
+    /// The gap segments of an earlier restore that no record follows. Such a gap would hide objects that were put back
+    /// since.
     pub(super) stale_gaps: Vec<Arc<RemoteSegment>>,
 }
 
@@ -72,10 +73,12 @@ impl Inventory {
             deleted: TopicFolder::list_deleted(store, prefix).await?,
             neighbors: BTreeMap::new(),
         };
+
         for other in Owner::overlapping_prefixes(store, prefix).await? {
             let paths = saved_paths(store, &other, &objects).await?;
             inventory.neighbors.insert(other, paths);
         }
+
         for object in objects {
             let Some(name) = ObjectName::parse(prefix, &object.key) else { continue };
             let folder = TopicFolder::new(name.partition.topic.clone(), name.partition.topic_id);
@@ -118,8 +121,8 @@ pub(super) struct SegmentReader<'a> {
 }
 
 impl SegmentReader<'_> {
-    /// Reads a partition's manifests and indexes, by the rules by which its leader will. Trailing gaps with a leader
-    /// epoch above `stale_above` are left out.
+    /// Reads a partition's manifests and indexes, by the same rules as the partition's leader. Trailing gaps with a
+    /// leader epoch above `stale_above` are left out.
     pub(super) async fn extent(
         self,
         partition: &RemotePartition,
@@ -133,8 +136,10 @@ impl SegmentReader<'_> {
             })
             .collect();
         let probes: Vec<_> = stream::iter(probes).buffered(CONCURRENCY).try_collect().await?;
+
         let (mut remote, mut extent) = (RemoteLog::default(), Extent::default());
         probes.iter().flatten().for_each(|segment| remote.insert(segment.clone()));
+
         let is_stale = |newest: &&Arc<RemoteSegment>| {
             newest.is_gap() && stale_above.is_some_and(|epoch| newest.last_epoch().0 > epoch)
         };
@@ -142,6 +147,8 @@ impl SegmentReader<'_> {
             remote.remove(&gap);
             extent.stale_gaps.push(gap);
         }
+
+        // A damaged segment that still has its `.log` object may be rebuilt from that.
         for (probe, sizes) in probes.into_iter().zip(segments.values()) {
             let Err(mut damaged) = probe else { continue };
             if let Some(size) = sizes.get(&ObjectKind::Log) {
@@ -158,6 +165,7 @@ impl SegmentReader<'_> {
             }
             extent.damaged.push(*damaged);
         }
+
         if let Some(newest) = remote.newest() {
             let history = RemoteStart::after(&self.indexes(newest, &extent).await?, Offset::ZERO).history();
             (extent.spans, extent.newest) =
@@ -178,7 +186,8 @@ impl SegmentReader<'_> {
         }
     }
 
-    /// Checks a segment's manifest and indexes, and the size of its `.log` object. `segment` has what its keys say.
+    /// Checks a segment's manifest and indexes, and the size of its `.log` object. `segment` is filled in only from
+    /// the objects' keys. The outer error is a failure of the store, and the inner one is damage.
     async fn probe(
         self,
         mut segment: RemoteSegment,
@@ -202,6 +211,7 @@ impl SegmentReader<'_> {
                 Some(_) => SegmentIndexes::download(self.store, &segment, self.settings).await.map(drop),
             }
         };
+
         match checked.await {
             Ok(()) => Ok(Ok(Arc::new(segment))),
             Err(failure @ StoreError::Failed(_)) => Err(failure),
@@ -234,10 +244,12 @@ impl SegmentReader<'_> {
         if remote.after(start).any(is_replaced) || lacks_previous || ![0, size].contains(&damaged.size) {
             return Ok(None);
         }
+
         let previous = match previous {
             Some(previous) => Some(self.indexes(previous, extent).await?),
             None => None,
         };
+
         let mut segment = RemoteSegment::new(damaged.partition.clone(), damaged.id, start..start);
         (segment.size, segment.broker, segment.created) = (size, damaged.broker, damaged.created);
         // Compaction may have removed the last records, which only the manifest shows.

@@ -33,7 +33,7 @@ fn key(backup: Option<TopicId>, step: &str) -> String {
 }
 
 impl Journal {
-    /// `topics` are those of the cluster.
+    /// Reads the journal, which is empty if `topics`, the cluster's topics, do not include its topic.
     pub(super) async fn read(cluster: &dyn ClusterApi, topics: &[TopicDescription]) -> Result<Self> {
         let mut journal = Self::default();
         if !topics.iter().any(|topic| *topic.name == *TOPIC) {

@@ -1,4 +1,10 @@
-//! Tiered storage from outside the broker: its object store, the state of each partition, and the backup and restore of a cluster.
+//! Tiered storage from outside the broker: its object store, the state of each partition, and the backup and restore
+//! of a cluster.
+//!
+//! Read `backup_format` first, which defines what the store holds. `backup` writes that, and `restore` rebuilds a
+//! cluster from it. Both reach the cluster only through `cluster`, and leave the records of compacted topics to
+//! `compacted`. A restore also uses `inventory` to list the store, `takeover` to become its owner, and `journal` to
+//! remember its steps. The other modules are small helpers.
 
 mod backup;
 mod backup_format;
@@ -37,7 +43,7 @@ pub use restore::{BackupSummary, PartitionReport, RecordSource, Report, Restore}
 pub use store::ObjectStorage;
 pub use takeover::{claim, claim_on};
 
-/// Partitions in one request for their state.
+/// The most partitions or config resources in one DescribeConfigs request.
 const STATUS_BATCH: usize = 1000;
 
 /// The state of every replica of the tiered topics among `names`, or of all tiered topics. A partition's leader comes first.
@@ -48,6 +54,7 @@ pub async fn status(admin: &Admin, names: &[String]) -> Result<Vec<ReplicaStatus
     let topics = describe(admin, names).await?;
     let all: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
     let configs = configs(admin, ResourceType::Topic, &all).await?;
+
     let mut tiered = Vec::new();
     for (topic, configs) in topics.into_iter().zip(configs) {
         if value(&configs, "remote.storage.enable").is_some_and(|value| value == "true") {
@@ -62,20 +69,20 @@ pub async fn status(admin: &Admin, names: &[String]) -> Result<Vec<ReplicaStatus
     status_of(admin, &tiered).await
 }
 
+/// Asks each broker for the tier state of its replicas, which brokers report as hidden configs.
 async fn status_of(admin: &Admin, topics: &[TopicDescription]) -> Result<Vec<ReplicaStatus>> {
     let mut replicas = Vec::new();
-    for (topic, partition) in
-        topics.iter().flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)))
-    {
-        let mut brokers = partition.replicas.clone();
-        brokers.sort_by_key(|broker| Some(*broker) != partition.leader);
-        let key = format!("{}{}-{}", health_keys::TIERS, topic.name, partition.index);
-        replicas.extend(
-            brokers
-                .into_iter()
-                .map(|broker| (broker, key.clone(), ReplicaStatus::new(&topic.name, partition, broker))),
-        );
+    for topic in topics {
+        for partition in &topic.partitions {
+            let mut brokers = partition.replicas.clone();
+            brokers.sort_by_key(|broker| Some(*broker) != partition.leader);
+            let key = format!("{}{}-{}", health_keys::TIERS, topic.name, partition.index);
+            for broker in brokers {
+                replicas.push((broker, key.clone(), ReplicaStatus::new(&topic.name, partition, broker)));
+            }
+        }
     }
+
     let mut states: BTreeMap<(NodeId, String), TierReport> = BTreeMap::new();
     for broker in admin.describe_cluster().await?.brokers {
         let keys: Vec<&str> =
@@ -85,11 +92,14 @@ async fn status_of(admin: &Admin, topics: &[TopicDescription]) -> Result<Vec<Rep
                 Ok(entries) => states.extend(entries.into_iter().filter_map(|entry| {
                     Some(((broker.id, entry.name), serde_json::from_str(&entry.value?).ok()?))
                 })),
+
+                // The replicas of a broker that is down get no report.
                 Err(error) if error.kind == ErrorKind::Unavailable => break,
                 Err(error) => return Err(error),
             }
         }
     }
+
     let rows = replicas.into_iter().map(|(broker, key, mut row)| {
         row.report = states.remove(&(broker, key));
         row
@@ -135,7 +145,8 @@ pub async fn last_backup(admin: &Admin) -> Result<Option<i64>> {
     Ok(value(&entries, health_keys::BACKUP).and_then(|time| time.parse().ok()))
 }
 
-/// What tells this cluster from an earlier one with the same cluster id: the id of its metadata topic.
+/// Returns the id of the metadata topic, which distinguishes this cluster from an earlier one with the same cluster
+/// id.
 fn incarnation(topics: &[TopicDescription]) -> Option<TopicId> {
     topics.iter().find(|topic| *topic.name == *METADATA_TOPIC).map(|topic| topic.id)
 }

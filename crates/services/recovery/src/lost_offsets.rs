@@ -11,7 +11,7 @@ use storage::remote::{RemotePartition, RemoteStore};
 
 use super::store::ObjectStorage;
 
-/// Several times the default interval at which leaders look at the store.
+/// How long to wait for leaders to skip offsets: several times the default interval at which they look at the store.
 const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Offsets of a partition that neither its leader nor the store has.
@@ -36,13 +36,15 @@ impl std::fmt::Display for LostOffsets {
 }
 
 impl LostOffsets {
-    /// Asks the leaders of a tiered topic.
+    /// Asks the leaders of a tiered topic for its lost offsets.
     ///
     /// # Errors
     /// The topic is not tiered, or one of its partitions has no leader.
     pub async fn list(admin: &Admin, topic: &str) -> Result<Vec<Self>> {
         let names = [topic.to_owned()];
-        let (rows, mut lost) = (super::status(admin, &names).await?, Vec::new());
+        let rows = super::status(admin, &names).await?;
+
+        let mut lost = Vec::new();
         for topic in super::describe(admin, &names).await? {
             for PartitionIndex(index) in topic.partitions.iter().map(|partition| partition.index) {
                 let leader = rows.iter().find(|row| row.partition == index && row.leads);
@@ -54,15 +56,16 @@ impl LostOffsets {
                     )
                 };
                 let partition = RemotePartition::new(topic.name.clone(), topic.id, PartitionIndex(index));
-                let of =
+                let lost_range =
                     |(start, end)| Self { partition: partition.clone(), offsets: Offset(start)..Offset(end) };
-                lost.extend(ranges.ok_or_else(unknown)?.into_iter().map(of));
+                lost.extend(ranges.ok_or_else(unknown)?.into_iter().map(lost_range));
             }
         }
         Ok(lost)
     }
 
-    /// Has the leader replace them with a gap, and waits for that.
+    /// Asks the leaders, through an object in the store, to replace these offsets with gaps, and waits until they
+    /// have.
     ///
     /// # Errors
     /// The store or the cluster is unavailable, or the leader does not act in time.
@@ -76,7 +79,9 @@ impl LostOffsets {
         for lost in all {
             store.put(&key(lost), Default::default()).await?;
         }
-        let (deadline, mut late) = (Instant::now() + PATIENCE, None);
+
+        let deadline = Instant::now() + PATIENCE;
+        let mut late = None;
         for lost in all {
             let overlaps = |other: &Self| {
                 other.partition == lost.partition
@@ -90,6 +95,7 @@ impl LostOffsets {
             // A request that stays would also apply to a later loss.
             store.delete(&key(lost)).await?;
         }
+
         let failed = |lost| {
             Error::new(ErrorKind::Unavailable, format!("{lost} were not skipped. See `ottla cluster tiers`."))
         };

@@ -18,9 +18,9 @@ pub struct ReplicaStatus {
     pub partition: i32,
     /// The id of the replica's broker.
     pub broker: i32,
-    /// Whether it is the leader.
+    /// Whether this replica is the leader.
     pub leads: bool,
-    /// What its broker reports, if that responds.
+    /// What the replica's broker reports, or `None` if it does not respond.
     #[serde(flatten, serialize_with = "report_or_reason")]
     pub report: Option<TierReport>,
 }

@@ -37,7 +37,7 @@ pub use report::{BackupSummary, PartitionReport, RecordSource, Report};
 const POLL_INTERVAL_MS: i64 = 200;
 /// How long a partition may keep failing before the restore gives up on its topic.
 const FAILURE_PATIENCE_MS: i64 = 60_000;
-/// How long no partition may finish.
+/// How long the restore waits without any partition finishing, before it gives up on the remaining topics.
 const STALL_PATIENCE_MS: i64 = 1_800_000;
 
 const NOT_SAVED: &str = "its records were not saved: it is larger than ottla.backup.compacted.max.bytes, or no copy of it had succeeded";
@@ -68,12 +68,14 @@ pub struct Restore {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
     Cluster,
-    /// One topic that this cluster has deleted. The journal is not used, since it describes where the cluster came from.
+    /// One topic that this cluster has deleted. The journal is not used, since it records the restore of the whole
+    /// cluster.
     DeletedTopic,
 }
 
 /// How the former offsets of a partition map to its present ones.
 enum Offsets {
+    /// The partition has these offsets, which mean what they did before.
     Same(Range<i64>),
     /// The former offset of each record.
     Renumbered(Vec<i64>),
@@ -83,14 +85,15 @@ enum Offsets {
 #[derive(Default)]
 struct Outcome {
     partitions: BTreeMap<(String, usize), Offsets>,
-    /// Topics whose segments this run did not restore: what follows their stored records is not abort markers.
+    /// The topics whose segments this run did not restore. After their stored records come new records, and not abort
+    /// markers.
     already_open: Vec<String>,
     notes: Vec<String>,
     differences: Vec<String>,
     problems: Vec<String>,
     groups: usize,
     connectors: services::SeenConnectors,
-    /// The records of a compacted topic have other offsets than before.
+    /// Whether the records of some compacted topic have other offsets than before.
     is_renumbered: bool,
 }
 
@@ -115,7 +118,7 @@ impl Restore {
         }
     }
 
-    /// What would be restored.
+    /// Reports what would be restored.
     pub fn preview(&self) -> Report {
         self.report(None)
     }
@@ -136,17 +139,20 @@ impl Restore {
     /// Those of [`Restore::execute`].
     pub async fn execute_on(&self, cluster: &dyn ClusterApi, progress: &dyn Fn(&str)) -> Result<Report> {
         let mut saved_connectors = self.saved_connectors(cluster).await?;
-        let (journal, mut outcome) = (self.take_store(cluster, progress).await?, Outcome::default());
+        let journal = self.take_store(cluster, progress).await?;
+        let mut outcome = Outcome::default();
         if let Some(session) = cluster.session() {
             self.restore_broker_configs(session.admin().await?, &journal, &mut outcome).await;
         }
+
+        // Closed tiered topics and the config topics of Connect are only collected here, and finished below.
         let (mut closed, mut connect_topics) = (Vec::new(), Vec::new());
         for topic in self.create_topics(cluster, &mut outcome).await? {
             let (name, saved) = (topic.name.to_string(), &self.saved.topics[&*topic.name]);
             if saved.is_tiered && is_closed(&cluster.configs_of(&name).await?) {
                 closed.push(topic);
             } else if let Some(connectors) = saved_connectors.remove(&name) {
-                // Groups are restored earlier, and need its offsets.
+                // Groups are restored before this topic is written, and need an entry for its partition.
                 outcome.partitions.insert((name.clone(), 0), Offsets::Renumbered(Vec::new()));
                 connect_topics.push((name, connectors));
             } else if saved.is_compacted {
@@ -159,7 +165,7 @@ impl Restore {
                     let offsets = layout.map_or(0..0, |layout| layout.records.start..layout.next);
                     outcome.partitions.insert((name.clone(), index), Offsets::Same(offsets));
                 }
-                // A client may have created the topic.
+                // A client may have created the topic, with other configs than the saved ones.
                 let configure = async {
                     let changes = configs::changes_to(&cluster.configs_of(&name).await?, &saved.configs);
                     if saved.is_tiered || changes.is_empty() {
@@ -168,20 +174,25 @@ impl Restore {
                         cluster.alter_topic(&name, &changes).await
                     }
                 };
-                self.once(topic_step(&name), configure, &journal, &mut outcome).await;
+                self.run_step_once(topic_step(&name), configure, &journal, &mut outcome).await;
                 outcome.already_open.push(name);
             }
         }
+
+        // Groups are restored while the tiered topics still refuse new records.
         let ready = self.await_partitions(cluster, closed, &mut outcome, progress).await?;
         if let Some(session) = cluster.session() {
             self.restore_groups(session.admin().await?, &journal, &mut outcome).await;
             self.restore_quotas(session, &journal, &mut outcome).await?;
         }
+
         for name in ready {
             let opened = self.open(cluster, &name, &journal, &mut outcome).await;
             outcome.note(topic_step(&name), opened);
         }
-        // After the other topics of Connect, to which a worker writes as soon as it has a connector.
+
+        // A Connect config topic is written after the other topics of Connect, because a worker writes to those as
+        // soon as it has a connector.
         for (name, connectors) in connect_topics {
             let restored = self.restore_connectors(cluster, &name, connectors, &journal, &mut outcome).await;
             if restored.is_err() {
@@ -190,9 +201,10 @@ impl Restore {
             outcome.note(topic_step(&name), restored);
         }
         outcome.differences.extend(outcome.connectors.describe_unprotected());
-        // Last, because they may take away this command's own rights.
+
+        // ACLs come last, because they may take away this command's own rights.
         if let Some(session) = cluster.session().filter(|_| !self.saved.acls.is_empty()) {
-            self.once(
+            self.run_step_once(
                 "ACLs".to_owned(),
                 access::create_listed_acls(session, &self.saved.acls),
                 &journal,
@@ -200,6 +212,7 @@ impl Restore {
             )
             .await;
         }
+
         if outcome.problems.is_empty() {
             journal.record(super::journal::FINISHED, &[]).await?;
         }
@@ -228,11 +241,14 @@ impl Restore {
         if !takeover.is_owner {
             takeover.check_others_stopped(&self.others, progress).await?;
         }
+
         let journal = match self.scope {
             Scope::Cluster => JournalWriter::begin(cluster, self.backup()).await?,
             Scope::DeletedTopic => JournalWriter::disabled(),
         };
-        // Before the brokers own the store, because they would then carry the deletions out.
+
+        // The records of deletions are removed before the brokers own the store, because the brokers would carry those
+        // deletions out.
         for topic in self.undeleted.iter().filter(|topic| !self.is_done(&topic_step(&topic.name))) {
             self.store.delete(&topic.deletion_key(prefix)).await?;
         }
@@ -251,7 +267,7 @@ impl Restore {
         self.journal.get(self.backup(), step).is_some()
     }
 
-    /// Lets a tiered topic take records, and retention begin.
+    /// Opens a restored tiered topic, so that it accepts records and its retention begins.
     async fn open(
         &self,
         cluster: &dyn ClusterApi,
@@ -268,7 +284,7 @@ impl Restore {
         journal.record(&topic_step(name), &[]).await
     }
 
-    /// Returns the topics that are there now and can take their records.
+    /// Creates the saved topics that the cluster lacks. Returns the topics that now exist and can take their records.
     async fn create_topics(
         &self,
         cluster: &dyn ClusterApi,
@@ -276,6 +292,7 @@ impl Restore {
     ) -> Result<Vec<TopicDescription>> {
         let (present, brokers) = (cluster.topics().await?, cluster.brokers().await?.1.len());
         let producer_id = ProducerId::unused_at(WallTime(cluster.now_ms()));
+
         let mut names = Vec::new();
         for (name, topic) in &self.saved.topics {
             let exists = present.iter().any(|other| *other.name == **name);
@@ -285,6 +302,7 @@ impl Restore {
                     .push(format!("Topic {name} was restored before and deleted since. It stays deleted."));
                 continue;
             }
+
             let mut new = NewTopic {
                 configs: topic.configs.clone(),
                 ..NewTopic::new(name).partitions(topic.partitions.len() as i32)
@@ -295,6 +313,7 @@ impl Restore {
                 new.configs
                     .extend(configs::WHILE_WRITING.map(|(name, value)| (name.to_owned(), value.to_owned())));
             }
+
             let create = async {
                 if topic.is_tiered {
                     let id = id_of(name, topic)?;
@@ -305,20 +324,23 @@ impl Restore {
                 cluster.create_topic(new).await
             };
             let created = if exists { Ok(()) } else { create.await };
-            names.extend(created.is_ok().then(|| name.clone()));
+            if created.is_ok() {
+                names.push(name.clone());
+            }
             outcome.note(topic_step(name), created);
         }
+
         let mut topics = await_topics(cluster, &names).await?;
         topics.retain(|topic| {
             let saved = &self.saved.topics[&*topic.name];
             let is_other = (saved.is_tiered && topic.id.0.to_string() != saved.id)
                 || (!saved.is_tiered && topic.partitions.len() != saved.partitions.len());
-            outcome.problems.extend((is_other && !self.is_done(&topic_step(&topic.name))).then(|| {
-                format!(
+            if is_other && !self.is_done(&topic_step(&topic.name)) {
+                outcome.problems.push(format!(
                     "topic {}: another topic has this name, perhaps created by a client; delete that one and run the restore again",
                     topic.name
-                )
-            }));
+                ));
+            }
             !is_other
         });
         Ok(topics)
@@ -336,11 +358,13 @@ impl Restore {
         let mut failing = BTreeMap::new();
         let mut fewest_left = usize::MAX;
         let mut last_progress_ms = cluster.now_ms();
+
         while !waiting.is_empty() {
             let names: Vec<_> = waiting.iter().map(|topic| topic.name.to_string()).collect();
             waiting = await_topics(cluster, &names).await?;
             let all_replicas = cluster.tier_states(&waiting).await?;
             let now_ms = cluster.now_ms();
+
             let mut left = 0;
             for topic in std::mem::take(&mut waiting) {
                 let name = topic.name.to_string();
@@ -348,10 +372,13 @@ impl Restore {
                 let mut done = self.restored_partitions(&name, &replicas);
                 let failure =
                     replicas.iter().find_map(|replica| replica.failures().first()).map(String::as_str);
-                let since = *failing
-                    .entry(name.clone())
-                    .and_modify(|since| *since = failure.map_or(now_ms, |_| *since))
-                    .or_insert(now_ms);
+                // A topic's patience begins anew in each round without a failure.
+                let since = failing.entry(name.clone()).or_insert(now_ms);
+                if failure.is_none() {
+                    *since = now_ms;
+                }
+                let since = *since;
+
                 if done.len() == topic.partitions.len() {
                     self.trim(cluster, &name, &mut done).await?;
                     outcome.partitions.extend(
@@ -371,6 +398,7 @@ impl Restore {
                     waiting.push(topic);
                 }
             }
+
             if left > 0 && left < fewest_left {
                 progress(&format!("waiting for {left} partitions"));
                 fewest_left = left;
@@ -420,10 +448,10 @@ impl Restore {
     }
 }
 
-/// Describes topics that were created, which another broker may not know yet.
+/// Describes topics that were just created. Waits for them, because the broker that answers may not know them yet.
 async fn await_topics(cluster: &dyn ClusterApi, names: &[String]) -> Result<Vec<TopicDescription>> {
-    let (deadline, names) =
-        (cluster.now_ms() + FAILURE_PATIENCE_MS, BTreeSet::from_iter(names.iter().map(String::as_str)));
+    let deadline = cluster.now_ms() + FAILURE_PATIENCE_MS;
+    let names = BTreeSet::from_iter(names.iter().map(String::as_str));
     loop {
         let mut topics = cluster.topics().await?;
         topics.retain(|topic| names.contains(&*topic.name));
@@ -453,6 +481,7 @@ fn is_closed(configs: &[ConfigEntry]) -> bool {
 }
 
 impl Outcome {
+    /// Adds the error of a failed step to the problems.
     fn note<E: std::fmt::Display>(&mut self, what: String, result: Result<(), E>) {
         self.problems.extend(result.err().map(|error| format!("{what}: {error}")));
     }

@@ -1,4 +1,4 @@
-//! Repeats the requests of a restore that fail or time out. A large store needs so many that some do.
+//! Repeats the requests of a restore that fail or time out. A large store needs so many requests that some will fail.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -15,11 +15,11 @@ const CONFIG_KEYS: [&str; 7] = [
     "logger-cluster-",
     "session-key",
 ];
-/// Each of its values has one of these.
+/// Each value in Connect's config topic has one of these fields.
 const CONFIG_FIELDS: [&str; 7] =
     ["properties", "tasks", "task-count", "state", "include-tasks", "level", "algorithm"];
 
-/// Returns null for anything but JSON.
+/// Parses JSON, and returns null for anything else.
 fn parse(bytes: Option<&Bytes>) -> Json {
     bytes.and_then(|bytes| serde_json::from_slice(bytes).ok()).unwrap_or_default()
 }
@@ -72,15 +72,15 @@ pub(super) fn offset_key(record: &Record) -> Option<(String, Map<String, Json>)>
     serde_json::from_slice(record.key.as_ref().filter(|key| key.starts_with(b"["))?).ok()
 }
 
-/// Marks the entry of a sink whose output depends on offsets, because a restored topic reuses those after the backup.
-/// The worker then fails the sink until its offsets are reset. Other records stay as they are.
+/// Marks the offset entry of a sink whose output depends on offsets, because a restored topic reuses the offsets after
+/// the backup. The worker then fails the sink until its offsets are reset. Other records stay as they are.
 pub(super) fn mark_sink_restored(record: &mut Record) {
     let Some((_, key)) = offset_key(record) else { return };
     let Json::Object(mut value) = parse(record.value.as_ref()) else { return };
     let id = |kind: &str, field: &str| {
         value.get(field)?.as_str().filter(|_| key.keys().eq([kind]) && value.len() == 1)
     };
-    // `CLUSTER/TOPIC`, or the UUID of a table.
+    // A topic id has the form `CLUSTER/TOPIC`, and a destination's id is the UUID of a table.
     if id("sink_topic", "topic_id").is_some_and(|id| id.contains('/'))
         || id("sink_destination", "id").is_some_and(|id| id.split('-').map(str::len).eq([8, 4, 4, 4, 12]))
     {

@@ -27,22 +27,23 @@ use tokio::runtime::Handle;
 use super::backup_format::FOLDER;
 use s3::Bucket;
 
-/// Retries within one request. The caller retries for as long as it takes.
+/// How often the store's client retries within one request. The caller retries for as long as it takes.
 const RETRIES: usize = 3;
 
 /// A remote store backed by a bucket or a directory.
 #[derive(Clone)]
 pub struct ObjectStorage {
     store: Arc<dyn ObjectStore>,
-    /// Chooses `store` for each request to S3.
+    /// The S3 bucket, which chooses the value of `store` anew for each request.
     bucket: Option<Arc<Bucket>>,
     runtime: Handle,
     timeout: Duration,
-    /// Of `.log` objects.
+    /// The attributes of `.log` objects, such as their storage class.
     attributes: Attributes,
     /// A directory's path, and its inode at the start.
     root: Option<(Arc<str>, u64)>,
-    /// `None` for Google's store, whose responses have a generation in any case.
+    /// Whether the last write showed that the bucket keeps versions. `None` for Google's store, whose responses have a
+    /// generation in any case.
     keeps_versions: Option<Arc<AtomicBool>>,
 }
 
@@ -53,15 +54,16 @@ enum Integrity {
     CheckedByReader,
 }
 
-struct Parts {
+/// A multipart upload, which is aborted if it is dropped unfinished.
+struct PartsUpload {
     storage: ObjectStorage,
     key: String,
-    /// `None` once it is being completed.
+    /// `None` once the upload is being completed.
     upload: Option<Box<dyn MultipartUpload>>,
 }
 
 impl ObjectStorage {
-    /// Contacts no bucket. A directory is created if it is missing.
+    /// Opens the store without contacting a bucket. A directory is created if it is missing.
     ///
     /// # Errors
     /// The settings name no usable store.
@@ -87,22 +89,24 @@ impl ObjectStorage {
         let mut bucket = None;
         let opened: Result<Arc<dyn ObjectStore>, String> = match &settings.backend {
             Backend::S3(s3) => {
-                s3.storage_class
-                    .iter()
-                    .for_each(|class| _ = attributes.insert(Attribute::StorageClass, class.clone().into()));
+                if let Some(class) = &s3.storage_class {
+                    attributes.insert(Attribute::StorageClass, class.clone().into());
+                }
                 Bucket::open(s3, integrity).map(|opened| bucket.insert(Arc::new(opened)).client())
             }
-            Backend::Gcs(own) => {
-                built(service_runtime::object_stores::gcs(own).map(|own| own.with_retry(retry()).build()))
-            }
-            Backend::Azure(own) => {
-                built(service_runtime::object_stores::azure(own).map(|own| own.with_retry(retry()).build()))
-            }
+            Backend::Gcs(gcs) => built(
+                service_runtime::object_stores::gcs(gcs).map(|builder| builder.with_retry(retry()).build()),
+            ),
+            Backend::Azure(azure) => built(
+                service_runtime::object_stores::azure(azure)
+                    .map(|builder| builder.with_retry(retry()).build()),
+            ),
             Backend::Directory(root) => directory(root),
             other => Err(format!("{other:?} is not supported")),
         };
         let store = opened
             .map_err(|why| ConfigError::Rule(format!("The store of tiered storage cannot be used: {why}")))?;
+
         let root = match &settings.backend {
             Backend::Directory(root) => {
                 std::fs::metadata(root).ok().map(|found| (root.as_str().into(), found.ino()))
@@ -120,7 +124,8 @@ impl ObjectStorage {
         })
     }
 
-    /// An unmounted share would look empty, and writes would go to the local disk below it.
+    /// Fails if the store's directory is no longer the one that was opened. An unmounted share would look empty, and
+    /// writes would go to the local disk below it.
     async fn check_root(&self) -> object_store::Result<()> {
         let Some((root, inode)) = self.root.clone() else { return Ok(()) };
         let check = move || match std::fs::metadata(&*root) {
@@ -133,7 +138,8 @@ impl ObjectStorage {
         tokio::task::spawn_blocking(check).await?
     }
 
-    /// Lets only the owner into the folder of the backups, which hold secrets, and returns the path of an object in it.
+    /// If `key` belongs to a backup in a directory, restricts the backups' folder to its owner, because backups hold
+    /// secrets. Returns the path of the object in that case.
     async fn protect_backups(&self, key: &Key) -> object_store::Result<Option<PathBuf>> {
         let (Some((root, _)), Some(at)) = (&self.root, key.as_ref().find(FOLDER)) else { return Ok(None) };
         let folder = Path::new(&**root).join(&key.as_ref()[..at + FOLDER.len()]);
@@ -163,6 +169,7 @@ impl ObjectStorage {
         Box::pin(async move { task?.await.map_err(|error| StoreError::Failed(error.to_string()))? })
     }
 
+    /// Runs one step of a request within the timeout, and turns its error into a [`StoreError`].
     async fn timed<T>(
         &self,
         verb: &str,
@@ -175,6 +182,7 @@ impl ObjectStorage {
             }
             step.await
         };
+
         match tokio::time::timeout(self.timeout, step).await {
             Ok(Ok(result)) => Ok(result),
             Ok(Err(object_store::Error::NotFound { .. })) if matches!(verb, "read" | "delete") => {
@@ -195,6 +203,7 @@ impl ObjectStorage {
     }
 }
 
+/// Runs blocking file operations off the runtime's threads.
 async fn on_files(run: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> object_store::Result<()> {
     let done = tokio::task::spawn_blocking(run).await?;
     done.map_err(|error| object_store::Error::Generic { store: "directory", source: error.into() })
@@ -220,7 +229,7 @@ fn directory(root: &str) -> Result<Arc<dyn ObjectStore>, String> {
     ))
 }
 
-/// The innermost error on one line: the outer ones repeat the URL.
+/// Returns the innermost error on one line. The outer errors only repeat the URL.
 fn cause(error: &object_store::Error) -> String {
     let mut cause: &dyn std::error::Error = error;
     while let Some(source) = cause.source() {
@@ -246,18 +255,18 @@ fn without_xml(text: &str) -> Option<String> {
 impl RemoteStore for ObjectStorage {
     fn put(&self, key: &str, bytes: Bytes) -> Call<()> {
         let options = self.attributes(key).into();
-        self.spawn(key, |own, key| async move {
+        self.spawn(key, |storage, key| async move {
             let write = async {
-                let secret = own.protect_backups(&key).await?;
-                let stored = own.store.put_opts(&key, bytes.into(), options).await?;
-                if let Some(keeps_versions) = &own.keeps_versions {
+                let secret = storage.protect_backups(&key).await?;
+                let stored = storage.store.put_opts(&key, bytes.into(), options).await?;
+                if let Some(keeps_versions) = &storage.keeps_versions {
                     // S3 gives this id while versioning is suspended.
                     keeps_versions.store(stored.version.is_some_and(|id| id != "null"), Relaxed);
                 }
                 let Some(path) = secret else { return Ok(()) };
                 on_files(|| std::fs::set_permissions(path, Permissions::from_mode(0o600))).await
             };
-            own.timed("write", &key, write).await
+            storage.timed("write", &key, write).await
         })
     }
 
@@ -266,45 +275,49 @@ impl RemoteStore for ObjectStorage {
     }
 
     fn put_if_absent(&self, key: &str, bytes: Bytes) -> Call<bool> {
-        self.spawn(key, |own, key| async move {
+        self.spawn(key, |storage, key| async move {
             let write = async {
-                match own.store.put_opts(&key, bytes.into(), PutMode::Create.into()).await {
+                match storage.store.put_opts(&key, bytes.into(), PutMode::Create.into()).await {
                     Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
                     written => written.map(|_| true),
                 }
             };
-            own.timed("write", &key, write).await
+            storage.timed("write", &key, write).await
         })
     }
 
     fn list_folders(&self, prefix: &str) -> Call<BTreeSet<String>> {
-        self.spawn(prefix, |own, prefix| async move {
-            let listed = own.timed("list", &prefix, own.store.list_with_delimiter(Some(&prefix))).await?;
+        self.spawn(prefix, |storage, prefix| async move {
+            let listed =
+                storage.timed("list", &prefix, storage.store.list_with_delimiter(Some(&prefix))).await?;
             Ok(listed.common_prefixes.iter().map(|folder| format!("{folder}/")).collect())
         })
     }
 
     fn begin_upload(&self, key: &str) -> Call<Box<dyn Upload>> {
         let options = self.attributes(key).into();
-        self.spawn(key, |own, key| async move {
-            let upload = own.timed("write", &key, own.store.put_multipart_opts(&key, options)).await?;
-            Ok(Box::new(Parts { storage: own, key: key.to_string(), upload: Some(upload) })
+        self.spawn(key, |storage, key| async move {
+            let upload =
+                storage.timed("write", &key, storage.store.put_multipart_opts(&key, options)).await?;
+            Ok(Box::new(PartsUpload { storage, key: key.to_string(), upload: Some(upload) })
                 as Box<dyn Upload>)
         })
     }
 
     fn get(&self, key: &str, range: Option<Range<u64>>) -> Call<Bytes> {
         let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
-        self.spawn(key, |own, key| async move {
-            own.timed("read", &key, async { own.store.get_opts(&key, options).await?.bytes().await }).await
+        self.spawn(key, |storage, key| async move {
+            storage
+                .timed("read", &key, async { storage.store.get_opts(&key, options).await?.bytes().await })
+                .await
         })
     }
 
     fn list(&self, prefix: &str) -> Call<Vec<StoredObject>> {
-        self.spawn(prefix, |own, prefix| async move {
-            let (mut listing, mut objects) = (own.store.list(Some(&prefix)), Vec::new());
+        self.spawn(prefix, |storage, prefix| async move {
+            let (mut listing, mut objects) = (storage.store.list(Some(&prefix)), Vec::new());
             while let Some(object) =
-                own.timed("list", &prefix, async { listing.next().await.transpose() }).await?
+                storage.timed("list", &prefix, async { listing.next().await.transpose() }).await?
             {
                 objects.push(StoredObject::new(
                     object.location.to_string(),
@@ -317,8 +330,8 @@ impl RemoteStore for ObjectStorage {
     }
 
     fn delete(&self, key: &str) -> Call<()> {
-        self.spawn(key, |own, key| async move {
-            match own.timed("delete", &key, own.store.delete(&key)).await {
+        self.spawn(key, |storage, key| async move {
+            match storage.timed("delete", &key, storage.store.delete(&key)).await {
                 Err(StoreError::NotFound(_)) => Ok(()),
                 other => other,
             }
@@ -326,7 +339,7 @@ impl RemoteStore for ObjectStorage {
     }
 }
 
-impl Upload for Parts {
+impl Upload for PartsUpload {
     fn put_part(&mut self, bytes: Bytes) -> Call<()> {
         let _entered = self.storage.runtime.enter();
         let part = self.upload.as_mut().expect("only finish takes it").put_part(bytes.into());
@@ -337,24 +350,22 @@ impl Upload for Parts {
 
     fn finish(mut self: Box<Self>) -> Call<()> {
         let mut upload = self.upload.take().expect("it is finished once");
-        self.storage.spawn(&self.key, |own, key| async move {
-            let completed = own.timed("write", &key, upload.complete()).await;
+        self.storage.spawn(&self.key, |storage, key| async move {
+            let completed = storage.timed("write", &key, upload.complete()).await;
             if completed.is_err() {
-                let _ = own.timed("abort", &key, upload.abort()).await;
+                let _ = storage.timed("abort", &key, upload.abort()).await;
             }
             completed.map(drop)
         })
     }
 }
 
-impl Drop for Parts {
+impl Drop for PartsUpload {
     fn drop(&mut self) {
         if let Some(mut upload) = self.upload.take() {
-            drop(
-                self.storage.spawn(&self.key, |own, key| async move {
-                    own.timed("abort", &key, upload.abort()).await
-                }),
-            );
+            drop(self.storage.spawn(&self.key, |storage, key| async move {
+                storage.timed("abort", &key, upload.abort()).await
+            }));
         }
     }
 }

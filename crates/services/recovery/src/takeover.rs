@@ -32,7 +32,7 @@ pub(super) fn identity(cluster_id: String, topics: &[TopicDescription]) -> Owner
     Owner::new(cluster_id, own.map(|topic| topic.id.0).collect(), Default::default())
 }
 
-/// Returns how long a running cluster may write nothing after this.
+/// Returns how long a running cluster may write nothing after this heartbeat.
 fn silence_ms(beat: &Heartbeat) -> i64 {
     beat.interval_ms.saturating_add(beat.interval_ms.max(WRITE_TIME_MIN_MS))
 }
@@ -56,13 +56,17 @@ impl<'a> Takeover<'a> {
         prefix: &'a str,
     ) -> Result<Self> {
         let own = identity(cluster.brokers().await?.0, &cluster.topics().await?);
-        let (generations, mut is_own) = (Owner::generations(store, prefix).await?, Vec::new());
+        let generations = Owner::generations(store, prefix).await?;
+
+        // Whether each generation's marker names this cluster; `None` for a damaged marker.
+        let mut is_own = Vec::new();
         for generation in &generations {
             match Owner::read(store, prefix, *generation).await {
                 Err(StoreError::Unusable { .. }) => is_own.push(None),
                 owner => is_own.push(Some(own.shares_topic(&owner?))),
             }
         }
+
         let is_fenced = is_own.last() == Some(&Some(false)) && is_own.contains(&Some(true));
         let (generation, is_owner) = (generations.last().copied(), is_own.last() == Some(&Some(true)));
         Ok(Self { cluster, store, prefix, generation, is_owner, is_fenced })
@@ -75,6 +79,8 @@ impl<'a> Takeover<'a> {
         progress: &dyn Fn(&str),
     ) -> Result<()> {
         let heartbeat = self.heartbeat().await?;
+
+        // A backup counts as a sign of life only if it is clearly later than the heartbeat.
         let is_later = |backup: &Heartbeat| {
             heartbeat.is_none_or(|beat| backup.time.0 > beat.time.0.saturating_add(silence_ms(&beat)))
         };
@@ -85,6 +91,7 @@ impl<'a> Takeover<'a> {
         let Some(wait_ms) = signs.filter(is_recent).map(|beat| silence_ms(&beat)).max() else {
             return Ok(());
         };
+
         progress(&format!(
             "watching the store for {} s, in case the cluster that wrote it still runs",
             wait_ms / 1000
@@ -106,7 +113,7 @@ impl<'a> Takeover<'a> {
         Ok(())
     }
 
-    /// An unusable heartbeat counts as a recent one, so that the store is watched.
+    /// Reads the owner's heartbeat. An unusable heartbeat counts as a recent one, so that the store is watched.
     async fn heartbeat(&self) -> Result<Option<Heartbeat>> {
         match Heartbeat::read(self.store, self.prefix).await {
             Err(StoreError::Unusable { .. }) => {
@@ -122,12 +129,14 @@ impl<'a> Takeover<'a> {
         if own.topics.is_empty() {
             return Err(Error::invalid("The cluster has no tiered topic, so it needs no store."));
         }
+
         own.claim(self.store, self.prefix, self.generation).await?;
         if !Owner::current(self.store, self.prefix).await?.is_some_and(|(_, owner)| own.shares_topic(&owner))
         {
             return Err(Error::invalid("Another cluster has just taken the store."));
         }
-        // The brokers write theirs only once they have seen the marker.
+
+        // The first heartbeat is written here, because the brokers write theirs only once they have seen the marker.
         let beat = Heartbeat::new(WallTime(self.cluster.now_ms()), WRITE_TIME_MIN_MS);
         Ok(beat.write(self.store, self.prefix).await?)
     }
@@ -161,6 +170,7 @@ pub async fn claim_on(
     if takeover.is_owner {
         return Ok(false);
     }
+
     let (inventory, topics) = (Inventory::list(store, &settings.key_prefix).await?, cluster.topics().await?);
     let mut backups = Vec::new();
     for id in inventory.backups.iter().filter(|id| Some(**id) != super::incarnation(&topics)) {
@@ -175,6 +185,7 @@ pub async fn claim_on(
         }
     }
     takeover.check_others_stopped(&backups, progress).await?;
+
     for (partition, segments) in inventory.topics.values().flat_map(|topic| &topic.partitions) {
         let own = topics.iter().find(|topic| topic.id == partition.topic_id);
         let Some(own) = own.and_then(|topic| topic.partitions.get(partition.index.0 as usize)) else {

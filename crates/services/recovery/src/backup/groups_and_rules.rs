@@ -27,8 +27,10 @@ pub(super) fn check_coordinators(topics: &[TopicDescription]) -> Result<()> {
     }
 }
 
+/// Adds the offsets and the configs of consumer groups and share groups to `cluster`.
 pub(super) async fn save_groups(admin: &Admin, cluster: &mut Cluster, previous: &Cluster) -> Result<()> {
-    // A listing during a coordinator failover can omit a group, so only its coordinator can tell that it is gone.
+    // A listing during a coordinator failover can omit a group. So the groups of the previous backup are queried too,
+    // and are dropped only if their coordinator does not know them.
     let saved = previous.groups.iter().map(|(id, group)| (id.clone(), group.is_share));
     let listed = admin.list_groups(&[], &[]).await?.into_iter();
     let listed = listed.map(|group| (group.group_id, group.group_type == Some(GroupType::Share)));
@@ -39,39 +41,32 @@ pub(super) async fn save_groups(admin: &Admin, cluster: &mut Cluster, previous: 
     let row = |partition: TopicPartition, offset: client::Offset| {
         (partition.topic.to_string(), partition.partition.0, offset.0)
     };
+
     let consumers = admin.list_consumer_group_offsets(&named(false)).await;
     let with_metadata = consumers
         .values()
         .flatten()
         .filter(|rows| rows.iter().any(|(_, committed)| !committed.metadata.is_empty()));
     let count = with_metadata.count();
-    cluster.not_saved.extend(
-        (count > 0).then(|| format!("The offsets of {count} groups had metadata, which is not restored.")),
-    );
+    if count > 0 {
+        cluster.not_saved.push(format!("The offsets of {count} groups had metadata, which is not restored."));
+    }
+
     let consumers = consumers.into_iter();
     let consumers = consumers.map(|(id, rows)| {
-        (
-            id,
-            false,
-            rows.map(|rows| {
-                rows.into_iter()
-                    .map(|(partition, committed)| (row(partition, committed.offset), None))
-                    .collect()
-            }),
-        )
+        let rows = rows.map(|rows| {
+            rows.into_iter().map(|(partition, committed)| (row(partition, committed.offset), None)).collect()
+        });
+        (id, false, rows)
     });
     let shares = admin.list_share_group_offsets(&named(true)).await.into_iter();
     let shares = shares.map(|(id, rows)| {
-        (
-            id,
-            true,
-            rows.map(|rows| {
-                rows.into_iter()
-                    .map(|(partition, start, lag)| (row(partition, start), lag))
-                    .collect::<Vec<_>>()
-            }),
-        )
+        let rows = rows.map(|rows| {
+            rows.into_iter().map(|(partition, start, lag)| (row(partition, start), lag)).collect::<Vec<_>>()
+        });
+        (id, true, rows)
     });
+
     for (id, is_share, offsets) in consumers.chain(shares) {
         match offsets.map_err(Error::from) {
             Ok(rows) if !rows.is_empty() => {
@@ -86,6 +81,7 @@ pub(super) async fn save_groups(admin: &Admin, cluster: &mut Cluster, previous: 
             _ => {}
         }
     }
+
     let configured = admin.list_config_resources(ResourceType::Group).await?;
     let names: Vec<&str> = configured.iter().map(String::as_str).collect();
     let all = configs(admin, ResourceType::Group, &names).await?;
@@ -98,16 +94,20 @@ pub(super) async fn save_groups(admin: &Admin, cluster: &mut Cluster, previous: 
     Ok(())
 }
 
+/// Adds the brokers' default configs, the quotas and the ACLs to `cluster`, and notes what a restore cannot bring
+/// back.
 pub(super) async fn save_rules(session: &Session, cluster: &mut Cluster) -> Result<()> {
     let admin = session.admin().await?;
     cluster.broker_configs = overrides(
         &admin.describe_config(ResourceType::Broker, "", false).await?,
         ConfigSource::DynamicDefaultBroker,
     );
+
     let count = admin.describe_scram_users().await?.len();
-    cluster
-        .not_saved
-        .extend((count > 0).then(|| format!("The passwords of {count} SCRAM users are not restored.")));
+    if count > 0 {
+        cluster.not_saved.push(format!("The passwords of {count} SCRAM users are not restored."));
+    }
+
     for broker in admin.describe_cluster().await?.brokers {
         // One broker that is slow must not stop the backup.
         let Ok(configs) = admin.describe_config(ResourceType::Broker, &broker.id.to_string(), false).await
@@ -122,16 +122,20 @@ pub(super) async fn save_rules(session: &Session, cluster: &mut Cluster) -> Resu
             entry.source == ConfigSource::DynamicBroker && !entry.name.contains(".throttled.")
         });
         let names = own.map(|entry| entry.name.as_str()).collect::<Vec<_>>().join(", ");
-        cluster.not_saved.extend(
-            (!names.is_empty())
-                .then(|| format!("The dynamic configs of broker {} are not restored: {names}.", broker.id)),
-        );
+        if !names.is_empty() {
+            cluster
+                .not_saved
+                .push(format!("The dynamic configs of broker {} are not restored: {names}.", broker.id));
+        }
     }
+
     let subscriptions = admin.list_config_resources(ResourceType::ClientMetrics).await?.join(", ");
-    cluster.not_saved.extend(
-        (!subscriptions.is_empty())
-            .then(|| format!("The client metrics subscriptions are not restored: {subscriptions}.")),
-    );
+    if !subscriptions.is_empty() {
+        cluster
+            .not_saved
+            .push(format!("The client metrics subscriptions are not restored: {subscriptions}."));
+    }
+
     let mut quotas = admin.describe_client_quotas().await?;
     let ambiguous = quotas.extract_if(.., |entity, _| access::is_ambiguous(entity));
     cluster.not_saved.extend(ambiguous.map(|(entity, _)| {
@@ -139,6 +143,7 @@ pub(super) async fn save_rules(session: &Session, cluster: &mut Cluster) -> Resu
         format!("The quotas of {} are not restored.", parts.collect::<Vec<_>>().join(" and "))
     }));
     cluster.quotas = access::quota_rows(quotas);
+
     cluster.acls = match admin.describe_acls(AclFilter::any()).await {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Vec::new(),
         acls => acls?.into_iter().map(access::acl_row).collect(),

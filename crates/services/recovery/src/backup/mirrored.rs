@@ -1,5 +1,5 @@
-//! Topics that a cluster mirror has truncated. They have not lost their later records, which are quarantined and must not
-//! come back. Brokers tell about mirrors in hidden topic configs.
+//! Handles topics that a cluster mirror has truncated. The records after a truncation are quarantined, not lost, and a
+//! restore must not bring them back. Brokers report mirrors and truncations in hidden topic configs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,8 @@ pub(super) async fn forget_truncated(
     Ok(())
 }
 
-/// Removes the read-only copies from `topics`. A truncation may be in progress, and their source has what they lack.
+/// Removes the mirrored, read-only topics from `topics`. Such a topic may be in the middle of a truncation, and its
+/// source cluster has the records that it lacks.
 pub(super) async fn retain_own(api: &dyn ClusterApi, topics: &mut BTreeSet<String>) -> Result<()> {
     let mirrors = hidden_config(api, topics.iter().cloned().collect(), MIRROR).await?;
     topics.retain(|name| !mirrors.contains_key(name));
@@ -45,6 +46,7 @@ async fn hidden_config(
     name: &str,
 ) -> Result<BTreeMap<String, String>> {
     let Some(session) = api.session().filter(|_| !topics.is_empty()) else { return Ok(BTreeMap::new()) };
+
     let resource = |resource_name| DescribeConfigsResource {
         resource_type: ResourceType::Topic.number(),
         resource_name,
@@ -54,6 +56,7 @@ async fn hidden_config(
         resources: topics.into_iter().map(resource).collect(),
         ..Default::default()
     };
+
     let cluster = session.admin().await?.cluster();
     let response = cluster.retry("describing topics", || cluster.call_any(&request)).await?;
     let values = response.results.into_iter().filter_map(|result| {

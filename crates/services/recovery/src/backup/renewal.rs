@@ -9,7 +9,7 @@ use cluster_access::Result;
 use super::Backup;
 use crate::backup_format::{Cluster, Folder};
 
-/// A full backup follows after so many intervals, because only that verifies and deletes objects.
+/// A full backup follows after this many intervals, because only a full backup verifies and deletes objects.
 const FULL_BACKUP_INTERVALS: i64 = 10;
 
 /// A backup of this task that left nothing out.
@@ -35,7 +35,8 @@ impl LastBackup {
 }
 
 impl Backup {
-    /// Returns false if a full backup is needed.
+    /// Writes the last backup again with the new time, if nothing has changed. Returns false if a full backup is
+    /// needed.
     pub(super) async fn renew(
         &self,
         folder: &Folder,
@@ -46,6 +47,7 @@ impl Backup {
         if *observed != unchanged {
             return Ok(false);
         }
+
         let pieces = folder.pieces_of(&last.saved);
         if !pieces.is_empty() {
             let stored: BTreeSet<_> =
@@ -54,6 +56,7 @@ impl Backup {
                 return Ok(false);
             }
         }
+
         last.saved.time = observed.time;
         folder.renew(&*self.store, &last.saved).await?;
         self.written.store(observed.time, Relaxed);

@@ -23,10 +23,12 @@ impl Backup {
         cluster: &Cluster,
         previous: &Cluster,
     ) -> Result<BTreeSet<String>> {
-        // A broker halts if its metadata is rolled back while it runs. Earlier releases recorded no deletions.
+        // A broker halts if its metadata is rolled back while it runs, so no topic can have vanished since this task's
+        // own backup. A backup without an interval is from a release that recorded no deletions.
         if previous.time == self.written.load(Relaxed) || previous.interval_ms == 0 {
             return Ok(BTreeSet::new());
         }
+
         let has_vanished = |(name, topic): &(&String, &Topic)| {
             topic.has_pieces() && cluster.topics.get(*name).is_none_or(|present| present.id != topic.id)
         };
@@ -38,7 +40,7 @@ impl Backup {
         Ok(vanished.into_iter().map(|(name, _)| name.clone()).collect())
     }
 
-    /// Copies `topics` from `previous` to a new backup. Its id is the same in each attempt.
+    /// Copies `topics` from `previous` to a new backup. Each attempt derives the same id for the new backup.
     pub(super) async fn set_aside(
         &self,
         incarnation: TopicId,
@@ -56,9 +58,10 @@ impl Backup {
             ..Cluster::default()
         };
         saved.topics.retain(|name, _| topics.contains(name));
+
         for (from, to) in from.pieces_of(&saved).into_iter().zip(to.pieces_of(&saved)) {
             match self.store.get(&from, None).await {
-                // A restore reports it.
+                // A restore of the new backup reports the missing piece.
                 Err(StoreError::NotFound(_)) => {}
                 bytes => self.store.put(&to, bytes?).await?,
             }

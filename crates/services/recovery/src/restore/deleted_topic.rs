@@ -21,7 +21,7 @@ impl Restore {
     /// Reads what the store has of a deleted topic. `id` chooses among several that had this name.
     ///
     /// # Errors
-    /// The store has no records of it, or the cluster has a topic of this name.
+    /// The store has no records of the topic, or the cluster has a topic of this name.
     pub async fn plan_deleted_topic(
         session: &Session,
         store: ObjectStorage,
@@ -31,13 +31,14 @@ impl Restore {
     ) -> Result<Self> {
         let cluster: &dyn ClusterApi = &Connected::new(session);
         let topics = cluster.topics().await?;
-        // An interrupted restore leaves a tiered topic closed.
+        // A topic of this name may exist only if an interrupted restore has left it closed.
         let closed_id = topics.iter().find(|topic| *topic.name == *name).map(|topic| topic.id);
         if closed_id.is_some() && !is_closed(&cluster.configs_of(name).await?) {
             return Err(Error::invalid(format!(
                 "Nothing was changed: topic {name} exists. If a client has created it again, stop the client and delete that topic first."
             )));
         }
+
         let mut plan = Self::empty(Scope::DeletedTopic, Arc::new(RetryingStore(Arc::new(store))), settings);
         let mut backup = Cluster::default();
         if let Some(incarnation) = incarnation(&topics) {
@@ -48,6 +49,7 @@ impl Restore {
             }
             plan.folder = Some((incarnation, folder));
         }
+
         let inventory = Inventory::list(&*plan.store, &settings.key_prefix).await?;
         let deleted = choose(name, candidates(name, &backup, &inventory, closed_id), closed_id.or(id))?;
         let folder = TopicFolder::new(name.into(), id_of(name, &deleted.topic)?);
@@ -55,11 +57,12 @@ impl Restore {
             plan.folder = None;
             plan.differences.push(describe_unsaved(name));
         }
-        // No end offset survives a deletion.
+        // The final end offsets of a deleted topic are unknown, so the plan cannot say exactly what is lost.
         plan.differences.push(format!(
             "Topic {name} may lack the records that it got after {}.",
             time::format(deleted.saved_at)
         ));
+
         let segments = inventory.topics.get(&folder).filter(|_| !deleted.topic.is_compacted);
         plan.saved = Cluster {
             cluster_id: backup.cluster_id,
@@ -89,6 +92,7 @@ fn candidates(
     if backup.topics.get(name).is_some_and(|topic| saved.iter().all(|deleted| deleted.topic.id != topic.id)) {
         saved.push(backup.extract(name, backup.time));
     }
+
     let mut found: Vec<_> = saved.iter().filter(|deleted| deleted.topic.has_pieces()).cloned().collect();
     for (folder, stored) in inventory.topics.iter().filter(|(folder, _)| *folder.name == *name) {
         let id = folder.id.0.to_string();
@@ -109,6 +113,7 @@ fn candidates(
     found
 }
 
+/// Returns the only candidate, or the one with `id`.
 fn choose(name: &str, mut candidates: Vec<DeletedTopic>, id: Option<TopicId>) -> Result<DeletedTopic> {
     candidates.retain(|deleted| id.is_none_or(|id| deleted.topic.id == id.0.to_string()));
     if candidates.len() > 1 {
@@ -122,6 +127,7 @@ fn choose(name: &str, mut candidates: Vec<DeletedTopic>, id: Option<TopicId>) ->
             choices.join(", ")
         )));
     }
+
     candidates.pop().ok_or_else(|| {
         let with_id = id.map(|id| format!(" with the id {}", id.0)).unwrap_or_default();
         Error::invalid(format!(

@@ -14,7 +14,7 @@ use crate::journal::JournalWriter;
 
 impl Restore {
     /// Runs a step, unless an earlier run has, and records its success.
-    pub(super) async fn once(
+    pub(super) async fn run_step_once(
         &self,
         step: String,
         run: impl Future<Output = Result<()>>,
@@ -37,11 +37,11 @@ impl Restore {
         outcome: &mut Outcome,
     ) {
         for (name, value) in &self.saved.broker_configs {
-            let one = Configs::from([(name.clone(), value.clone())]);
-            let (resource, mut kept) =
-                ((ResourceType::Broker, "", ConfigSource::DynamicDefaultBroker), Vec::new());
-            let set = set_missing(admin, resource, &one, &mut kept);
-            self.once(format!("broker config {name}"), set, journal, outcome).await;
+            let config = Configs::from([(name.clone(), value.clone())]);
+            let resource = (ResourceType::Broker, "", ConfigSource::DynamicDefaultBroker);
+            let mut kept = Vec::new();
+            let set = set_missing(admin, resource, &config, &mut kept);
+            self.run_step_once(format!("broker config {name}"), set, journal, outcome).await;
             outcome.differences.extend(kept.iter().map(|kept| format!("The brokers keep {kept}.")));
         }
     }
@@ -53,18 +53,22 @@ impl Restore {
         outcome: &mut Outcome,
     ) {
         for (id, configs) in &self.saved.group_configs {
-            let (resource, mut kept) =
-                ((ResourceType::Group, id.as_str(), ConfigSource::DynamicGroup), Vec::new());
+            let resource = (ResourceType::Group, id.as_str(), ConfigSource::DynamicGroup);
+            let mut kept = Vec::new();
             let set = set_missing(admin, resource, configs, &mut kept);
-            self.once(format!("configs of group {id}"), set, journal, outcome).await;
+            self.run_step_once(format!("configs of group {id}"), set, journal, outcome).await;
             outcome.differences.extend(kept.iter().map(|kept| format!("Group {id} keeps {kept}.")));
         }
+
         for (id, group) in &self.saved.groups {
             let step = format!("offsets of group {id}");
             if self.is_done(&step) {
                 outcome.groups += 1;
                 continue;
             }
+
+            // The group's other offsets are committed even if one of its partitions was not restored. The step then
+            // stays open for the next run.
             let lacks = |(topic, index, _): &&(String, i32, i64)| {
                 self.saved.topics.contains_key(topic)
                     && !self.is_done(&super::topic_step(topic))
@@ -107,10 +111,11 @@ impl Restore {
                     .differences
                     .push(format!("The cluster keeps {} in place of the {step}.", json!(kept.value)));
             }
+
             let set = async {
                 if is_present { Ok(()) } else { access::set_quota(session, &json!(quota), quota.value).await }
             };
-            self.once(step, set, journal, outcome).await;
+            self.run_step_once(step, set, journal, outcome).await;
         }
         Ok(())
     }
@@ -123,12 +128,15 @@ async fn set_missing(
     configs: &Configs,
     kept: &mut Vec<String>,
 ) -> Result<()> {
-    let (present, mut changes) = (admin.describe_config(kind, name, false).await?, Vec::new());
+    let present = admin.describe_config(kind, name, false).await?;
+
+    let mut changes = Vec::new();
     for (name, saved) in configs {
         let entry = present.iter().find(|entry| entry.name == *name && entry.source == source);
         match entry.map(|entry| entry.value.as_deref().unwrap_or_default()) {
             Some(value) if value == saved => {}
-            // A new cluster's controller sets this one by itself (KIP-966).
+            // A new cluster's controller sets `min.insync.replicas` by itself (KIP-966), so that value is kept only if
+            // it is higher than the saved one.
             Some(value)
                 if name != "min.insync.replicas" || value.parse::<i32>().ok() > saved.parse().ok() =>
             {
@@ -137,14 +145,15 @@ async fn set_missing(
             _ => changes.push((name.clone(), ConfigChange::Set(saved.clone()))),
         }
     }
+
     if !changes.is_empty() {
         admin.alter_config(kind, name, &changes).await?;
     }
     Ok(())
 }
 
-/// Commits a group's former offsets, lowered to what was restored, where it has none yet. Describes the
-/// other offsets that it has and keeps.
+/// Commits a group's former offsets, limited to what was restored, in the partitions where the group has no offset
+/// yet. Returns a sentence about the differing offsets that the group has and keeps.
 async fn commit(
     admin: &Admin,
     id: &str,
@@ -159,6 +168,7 @@ async fn commit(
         Some((TopicPartition::new(topic.as_str(), *index), Offset(offset)))
     });
     let mut offsets: BTreeMap<_, _> = translated.collect();
+
     let present: Result<Vec<(TopicPartition, Offset)>, client::Error> = match group.is_share {
         true => {
             let rows = admin.list_share_group_offsets(&[id]).await.into_values().next();
@@ -180,13 +190,19 @@ async fn commit(
         Err(error) if error.kind == ErrorKind::NotFound => Vec::new(),
         present => present?,
     };
-    let kept = present.into_iter().filter_map(|(partition, offset)| {
-        let saved = offsets.remove(&partition).filter(|saved| *saved != offset)?;
-        Some(format!("{partition} at {offset} in place of {saved}"))
-    });
-    let kept = kept.collect::<Vec<_>>().join(", ");
+
+    let mut kept = Vec::new();
+    for (partition, offset) in present {
+        if let Some(saved) = offsets.remove(&partition)
+            && saved != offset
+        {
+            kept.push(format!("{partition} at {offset} in place of {saved}"));
+        }
+    }
+    let kept = kept.join(", ");
     let difference =
         (!kept.is_empty()).then(|| format!("Group {id} has committed meanwhile, and stays on {kept}."));
+
     let results = match group.is_share {
         _ if offsets.is_empty() => return Ok(difference),
         true => admin.alter_share_group_offsets(id, &offsets).await?,

@@ -20,7 +20,7 @@ use crate::retrying_store::RetryingStore;
 use crate::selection::{self, Candidate};
 use crate::store::ObjectStorage;
 
-/// How late a backup may be, beyond three intervals. It covers the difference between two brokers' clocks.
+/// How late a backup may be, beyond three intervals. This slack covers the difference between two brokers' clocks.
 const STALE_SLACK_MS: i64 = 300_000;
 
 /// The configs of a topic that is in no backup.
@@ -30,6 +30,59 @@ const UNLIMITED: [(&str, &str); 4] = [
     ("local.retention.ms", "86400000"),
     ("cleanup.policy", "delete"),
 ];
+
+/// The state of the cluster into which a backup is restored.
+struct Destination {
+    present: Vec<TopicDescription>,
+    /// The number of live brokers, which limits the replication factor.
+    brokers: usize,
+    journal: Journal,
+    /// The topics that an interrupted restore has left closed to new records.
+    closed: BTreeSet<TopicId>,
+}
+
+impl Destination {
+    /// Without a cluster, returns an empty destination that has enough brokers for any topic.
+    async fn read(cluster: Option<&dyn ClusterApi>) -> Result<Self> {
+        let Some(cluster) = cluster else {
+            let journal = Journal::default();
+            return Ok(Self { present: Vec::new(), brokers: usize::MAX, journal, closed: BTreeSet::new() });
+        };
+        let present = cluster.topics().await?;
+        let brokers = cluster.brokers().await?.1.len();
+        let journal = Journal::read(cluster, &present).await?;
+
+        let names: Vec<&str> = present.iter().map(|topic| &*topic.name).collect();
+        let configs = present.iter().zip(cluster.topic_configs(&names).await?);
+        let closed = configs.filter(|(_, configs)| is_closed(configs)).map(|(topic, _)| topic.id).collect();
+        Ok(Self { present, brokers, journal, closed })
+    }
+}
+
+/// Reads the backups in the store. The cluster's `own` backup is a candidate only if `from` names it.
+async fn read_candidates(
+    store: &dyn RemoteStore,
+    prefix: &str,
+    inventory: &Inventory,
+    own: Option<TopicId>,
+    from: Option<TopicId>,
+) -> Result<Vec<Candidate>> {
+    let mut candidates = Vec::new();
+    for id in inventory.backups.iter().copied().filter(|id| Some(*id) != own || Some(*id) == from) {
+        match Folder::of(prefix, id).read(store).await {
+            Ok((saved, damage)) => candidates.push(Candidate { id, saved, damage }),
+            Err(StoreError::Unusable { .. }) if from.is_some_and(|from| from != id) => {}
+            Err(error @ StoreError::Unusable { .. }) => {
+                return Err(Error::invalid(format!(
+                    "Nothing was changed: {error}, and so is every earlier generation. Choose another backup with --from, or move \
+                     that folder out of the store to restore the segments alone."
+                )));
+            }
+            Err(error) => return Err(Error::from(error).at("Nothing was changed")),
+        }
+    }
+    Ok(candidates)
+}
 
 impl Restore {
     /// Reads the store. `from` chooses a backup; the default is the one that the cluster was restored from before, or else the latest
@@ -45,7 +98,8 @@ impl Restore {
         from: Option<TopicId>,
         backup_interval_ms: i64,
     ) -> Result<Self> {
-        let (cluster, store) = (session.map(Connected::new), Arc::new(RetryingStore(Arc::new(store))));
+        let cluster = session.map(Connected::new);
+        let store = Arc::new(RetryingStore(Arc::new(store)));
         Self::plan_on(cluster.as_ref().map(|cluster| cluster as _), store, settings, from, backup_interval_ms)
             .await
     }
@@ -61,44 +115,27 @@ impl Restore {
         from: Option<TopicId>,
         backup_interval_ms: i64,
     ) -> Result<Self> {
-        let (mut present, mut brokers, mut journal) = (Vec::new(), usize::MAX, Journal::default());
-        if let Some(cluster) = cluster {
-            (present, brokers) = (cluster.topics().await?, cluster.brokers().await?.1.len());
-            journal = Journal::read(cluster, &present).await?;
-        }
-        let (prefix, own, mut closed) = (&settings.key_prefix, incarnation(&present), BTreeSet::new());
-        if let Some(cluster) = cluster {
-            let names: Vec<&str> = present.iter().map(|topic| &*topic.name).collect();
-            let configs = present.iter().zip(cluster.topic_configs(&names).await?);
-            closed.extend(configs.filter(|(_, configs)| is_closed(configs)).map(|(topic, _)| topic.id));
-        }
-        let (inventory, mut candidates) = (Inventory::list(&*store, prefix).await?, Vec::new());
+        let Destination { present, brokers, journal, closed } = Destination::read(cluster).await?;
+        let prefix = &settings.key_prefix;
+        let own = incarnation(&present);
+
+        let inventory = Inventory::list(&*store, prefix).await?;
         let from = from.or(journal.last_backup.filter(|id| inventory.backups.contains(id)));
-        for id in inventory.backups.iter().copied().filter(|id| Some(*id) != own || Some(*id) == from) {
-            match Folder::of(prefix, id).read(&*store).await {
-                Ok((saved, damage)) => candidates.push(Candidate { id, saved, damage }),
-                Err(StoreError::Unusable { .. }) if from.is_some_and(|from| from != id) => {}
-                Err(error @ StoreError::Unusable { .. }) => {
-                    return Err(Error::invalid(format!(
-                        "Nothing was changed: {error}, and so is every earlier generation. Choose another backup with --from, or move \
-                         that folder out of the store to restore the segments alone."
-                    )));
-                }
-                Err(error) => return Err(Error::from(error).at("Nothing was changed")),
-            }
-        }
+        let mut candidates = read_candidates(&*store, prefix, &inventory, own, from).await?;
         let heartbeat = |Candidate { id, saved, .. }: &Candidate| {
             let interval_ms =
                 if saved.interval_ms > 0 { saved.interval_ms } else { backup_interval_ms.max(0) };
             (*id, Heartbeat::new(WallTime(saved.time), interval_ms))
         };
         let others = candidates.iter().filter(|candidate| Some(candidate.id) != own).map(heartbeat).collect();
+
         let mut chosen = selection::choose(&candidates, from)?.map(|index| candidates.remove(index));
         let mut notes: Vec<_> = candidates
             .iter()
             .map(|other| format!("{} would restore another backup.", other.describe()))
             .collect();
-        // Earlier releases kept no journal. Only a restore gives a topic the id that it has in another cluster's backup.
+        // A cluster may have been restored without a journal, by an earlier release. It is recognized by its topic
+        // ids: only a restore gives a topic the id that it has in another cluster's backup.
         let is_restored = |chosen: &mut Candidate| {
             let is_saved = |topic: &&TopicDescription| {
                 chosen.saved.topics.get(&*topic.name).is_some_and(|saved| saved.id == topic.id.0.to_string())
@@ -111,6 +148,7 @@ impl Restore {
                 restored.describe()
             )
         }));
+
         let damage = chosen.as_ref().and_then(|chosen| chosen.damage.as_ref());
         let damage = Vec::from_iter(
             damage.map(|damage| format!("The newest readable generation of the backup is used: {damage}.")),
@@ -124,8 +162,10 @@ impl Restore {
             damage,
             ..Self::empty(Scope::Cluster, store, settings)
         };
+
         let is_saved = |folder: &&TopicFolder| plan.saved_topic(folder).is_some_and(|topic| topic.is_tiered);
         plan.undeleted = inventory.deleted.iter().filter(is_saved).cloned().collect();
+
         // Of several topics with one name, the latest comes first.
         let mut stored: Vec<_> = inventory.topics.iter().collect();
         stored.sort_by_key(|(_, topic)| std::cmp::Reverse(topic.modified));
@@ -136,34 +176,21 @@ impl Restore {
                 read.map_err(|error| Error::from(error).at("Nothing was changed"))?;
             }
         }
+
         let is_restored = |topic: &&TopicDescription| {
             plan.saved_topic(&TopicFolder::new(topic.name.clone(), topic.id)).is_some()
                 && !closed.contains(&topic.id)
         };
         plan.open = present.iter().filter(is_restored).map(|topic| topic.name.to_string()).collect();
-        for topic in present.iter().filter(|topic| closed.contains(&topic.id)) {
-            if !plan
-                .saved_topic(&TopicFolder::new(topic.name.clone(), topic.id))
-                .is_some_and(|saved| saved.is_tiered)
-            {
-                plan.problems.push(format!(
-                    "topic {}: the restore of another backup has left it closed, which also stops backups. Finish that restore with --from",
-                    topic.name
-                ));
-            }
-        }
+        plan.report_topics_closed_by_other_restores(&present, &closed);
+
         plan.leave_out_sql_state();
         plan.check_backup_is_current(inventory.backups.is_empty() && backup_interval_ms > 0).await?;
-        if let Some(factor) = plan
-            .saved
-            .topics
-            .values()
-            .map(|topic| topic.replication_factor)
-            .max()
-            .filter(|factor| *factor > brokers)
-        {
+        let highest_factor = plan.saved.topics.values().map(|topic| topic.replication_factor).max();
+        if let Some(factor) = highest_factor.filter(|factor| *factor > brokers) {
             plan.differences.push(format!("Topics had up to {factor} replicas, and get at most {brokers}. Start the other brokers first, or run `ottla cluster replicate {factor}` later."));
         }
+
         if plan.folder.is_some() || !plan.saved.topics.is_empty() {
             return Ok(plan);
         }
@@ -174,6 +201,22 @@ impl Restore {
             None => "Check the bucket and rsm.config.key.prefix.".to_owned(),
         };
         Err(Error::invalid(format!("The store has no segments and no backup of another cluster. {advice}")))
+    }
+
+    fn report_topics_closed_by_other_restores(
+        &mut self,
+        present: &[TopicDescription],
+        closed: &BTreeSet<TopicId>,
+    ) {
+        for topic in present.iter().filter(|topic| closed.contains(&topic.id)) {
+            let saved = self.saved_topic(&TopicFolder::new(topic.name.clone(), topic.id));
+            if !saved.is_some_and(|saved| saved.is_tiered) {
+                self.problems.push(format!(
+                    "topic {}: the restore of another backup has left it closed, which also stops backups. Finish that restore with --from",
+                    topic.name
+                ));
+            }
+        }
     }
 
     /// Compares the backup with the owner's heartbeat. `is_missing` is set if there should be a backup, and is none.
@@ -192,7 +235,7 @@ impl Restore {
         Ok(())
     }
 
-    /// Returns whether a later backup should exist when this one has this age.
+    /// Returns whether a later backup should exist, if the chosen backup has this age.
     pub(super) fn is_stale_after(&self, age_ms: i64) -> bool {
         self.folder.is_some()
             && !self.saved.is_set_aside
@@ -203,8 +246,8 @@ impl Restore {
         self.saved.topics.get(&*folder.name).filter(|topic| topic.id == folder.id.0.to_string())
     }
 
-    /// Returns whether a folder's segments are restored, and adds its topic if the backup lacks it. `own` is the
-    /// cluster's topic with its id.
+    /// Returns whether a folder's segments are restored, and adds the folder's topic if the backup lacks it. `own` is
+    /// the cluster's topic with the folder's id.
     fn choose(
         &mut self,
         folder: &TopicFolder,
@@ -217,6 +260,7 @@ impl Restore {
         let path = folder.path(&self.settings.key_prefix);
         let neighbors =
             || inventory.neighbors.iter().filter(|(prefix, _)| own.is_none() && path.starts_with(*prefix));
+
         let ignored = match self.saved_topic(folder) {
             Some(topic) if topic.is_compacted || (!topic.is_tiered && is_older) => {
                 "it was not tiered at the time of the backup"
@@ -246,15 +290,17 @@ impl Restore {
             None => {
                 let earlier = self.saved.topics.insert(name.clone(), unsaved_topic(id));
                 self.undeleted.retain(|other| other.name != folder.name);
-                // The offsets of groups are those of the earlier topic.
+                // The saved group offsets belong to the earlier topic of this name, so the groups start at 0.
                 for group in self.saved.groups.values_mut().filter(|_| earlier.is_some()) {
-                    group
-                        .offsets
-                        .iter_mut()
-                        .filter(|(topic, ..)| *topic == name)
-                        .for_each(|(.., offset)| *offset = 0);
+                    for (topic, _, offset) in &mut group.offsets {
+                        if *topic == name {
+                            *offset = 0;
+                        }
+                    }
                 }
-                self.differences.extend(own.is_none().then(|| describe_unsaved(&name)));
+                if own.is_none() {
+                    self.differences.push(describe_unsaved(&name));
+                }
                 return true;
             }
         };
@@ -262,6 +308,8 @@ impl Restore {
         false
     }
 
+    /// Reads the extent of each stored partition of a topic, and marks the topic as tiered. `is_present` says whether
+    /// the cluster has the topic already.
     pub(super) async fn read_segments(
         &mut self,
         name: &str,
@@ -275,6 +323,7 @@ impl Restore {
             let start = Offset(saved.partitions.get(index).map_or(0, |saved| saved.start));
             extents.insert(index, self.reader().extent(partition, segments, start, stale_above).await?);
         }
+
         let saved = self.saved.topics.get_mut(name).expect("it was chosen");
         let count = saved.partitions.len().max(extents.keys().last().map_or(1, |last| last + 1));
         saved.partitions.resize(count, Default::default());

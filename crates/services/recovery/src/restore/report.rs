@@ -40,9 +40,9 @@ pub struct Report {
 pub struct BackupSummary {
     /// The id that `--from` takes.
     pub id: String,
-    /// When it began, in ISO 8601.
+    /// When the backup began, in ISO 8601.
     pub time: String,
-    /// The cluster that wrote it.
+    /// The cluster that wrote the backup.
     pub cluster_id: String,
 }
 
@@ -54,21 +54,21 @@ pub struct PartitionReport {
     pub topic: String,
     /// The partition's index.
     pub partition: usize,
-    /// Where they are stored.
+    /// Where the records are stored.
     pub from: RecordSource,
-    /// Their first offset in the former cluster.
+    /// The offset of the first record in the former cluster.
     pub start: i64,
-    /// The offset after their last.
+    /// The offset after the last record.
     pub end: i64,
     /// The offset at which a tiered partition continues.
     pub next: Option<i64>,
-    /// Their size in the store.
+    /// The size of the records in the store.
     pub bytes: u64,
     /// The number of offsets that existed at the time of the backup, and are not in the store.
     pub lost: i64,
     /// The number of abort markers that this run has added.
     pub aborted: Option<i64>,
-    /// Whether it was restored; `None` in a plan.
+    /// Whether the partition was restored; `None` in a plan.
     pub restored: Option<bool>,
 }
 
@@ -90,7 +90,7 @@ fn describe_missing(missing: &Range<i64>, layout: &Layout, extent: &Extent) -> S
     let damaged = extent
         .damaged
         .iter()
-        .find(|one| one.segment.start.0 < missing.end && missing.start < one.segment.end.0);
+        .find(|damaged| damaged.segment.start.0 < missing.end && missing.start < damaged.segment.end.0);
     let cause = match damaged {
         Some(damaged) => damaged.reason.to_string(),
         None if missing.end <= layout.records.start => {
@@ -108,7 +108,8 @@ fn describe_missing(missing: &Range<i64>, layout: &Layout, extent: &Extent) -> S
 }
 
 impl Restore {
-    /// Names the share groups that had completed records after their start offsets, which are all that is saved.
+    /// Returns a note for each share group that will get completed records again. A backup has only the start offsets,
+    /// and not which later records were completed.
     fn repeated_jobs(&self) -> Vec<String> {
         let mut notes = Vec::new();
         for (id, group) in &self.saved.groups {
@@ -118,40 +119,46 @@ impl Restore {
                 Some((saved.partitions.get(*index as usize)?.end - start - (*lag)?).max(0))
             };
             let count: i64 = group.offsets.iter().zip(&group.lags).filter_map(completed).sum();
-            notes.extend(
-                (count > 0).then(|| {
-                    format!("Share group {id}: up to {count} completed records are delivered again.")
-                }),
-            );
+            if count > 0 {
+                notes.push(format!("Share group {id}: up to {count} completed records are delivered again."));
+            }
         }
         notes
     }
 
+    /// Returns where the store has a partition's records, their offsets, and their size in bytes.
+    fn stored_records(&self, name: &str, topic: &Topic, index: usize) -> (RecordSource, Layout, u64) {
+        if topic.is_tiered {
+            return (RecordSource::Segments, self.layout(name, index), self.extent(name, index).bytes());
+        }
+
+        let saved = &topic.partitions[index];
+        let without_segments = |records: Range<i64>| Layout {
+            lost: (saved.end - records.end.max(saved.start)).max(0),
+            next: records.end,
+            records,
+            missing: Vec::new(),
+        };
+        if !topic.is_compacted {
+            return (RecordSource::Nothing, without_segments(0..0), 0);
+        }
+
+        let saved_end = saved.pieces.last().map_or(0, |last| last.to);
+        let bytes = saved.pieces.iter().map(|piece| piece.size as u64).sum();
+        (RecordSource::Backup, without_segments(saved.start.min(saved_end)..saved_end), bytes)
+    }
+
+    /// Reports the plan, or with an `outcome` what its execution has done.
     pub(super) fn report(&self, outcome: Option<&Outcome>) -> Report {
-        let (mut partitions, mut problems) = (Vec::new(), self.problems.clone());
+        let mut problems = self.problems.clone();
         problems.extend(outcome.iter().flat_map(|outcome| &outcome.problems).cloned());
-        let (mut notes, mut lost, mut aborts) = (self.notes.clone(), 0, 0);
+        let mut notes = self.notes.clone();
+
+        let mut partitions = Vec::new();
         for (name, topic) in &self.saved.topics {
-            for (index, saved) in topic.partitions.iter().enumerate() {
-                let (extent, saved_end) =
-                    (self.extent(name, index), saved.pieces.last().map_or(0, |last| last.to));
-                let without_store = |records: Range<i64>| Layout {
-                    lost: (saved.end - records.end.max(saved.start)).max(0),
-                    next: records.end,
-                    records,
-                    missing: Vec::new(),
-                };
-                let (source, layout, bytes) = match () {
-                    () if topic.is_tiered => {
-                        (RecordSource::Segments, self.layout(name, index), extent.bytes())
-                    }
-                    () if topic.is_compacted => (
-                        RecordSource::Backup,
-                        without_store(saved.start.min(saved_end)..saved_end),
-                        saved.pieces.iter().map(|piece| piece.size as u64).sum(),
-                    ),
-                    () => (RecordSource::Nothing, without_store(0..0), 0),
-                };
+            for index in 0..topic.partitions.len() {
+                let extent = self.extent(name, index);
+                let (source, layout, bytes) = self.stored_records(name, topic, index);
                 let done = outcome.map(|outcome| outcome.partitions.get(&(name.clone(), index)));
                 let aborted = match done {
                     Some(Some(Offsets::Same(now)))
@@ -162,6 +169,7 @@ impl Restore {
                     }
                     _ => None,
                 };
+
                 let is_deleted = self.is_done(&topic_step(name)) && !self.open.contains(name);
                 let missing = layout.missing.iter().filter(|_| !is_deleted);
                 problems.extend(missing.map(|missing| {
@@ -171,7 +179,7 @@ impl Restore {
                     let (start, last) = (rebuilt.segment().start, rebuilt.segment().end.0 - 1);
                     format!("{name}-{index}: the manifest and indexes of the offsets {start} to {last} are rebuilt from the records.")
                 }));
-                (lost, aborts) = (lost + layout.lost, aborts + aborted.unwrap_or(0));
+
                 partitions.push(PartitionReport {
                     topic: name.clone(),
                     partition: index,
@@ -187,34 +195,8 @@ impl Restore {
             }
         }
         notes.extend(outcome.iter().flat_map(|outcome| &outcome.notes).cloned());
-        let mut differences = [&self.damage, &self.differences, &self.saved.not_saved, &self.repeated_jobs()]
-            .map(Vec::as_slice)
-            .concat();
-        for (name, topic) in &self.saved.topics {
-            // Earlier releases merged later pieces from a log that had lost its tombstones.
-            if topic
-                .partitions
-                .iter()
-                .any(|saved| self.saved.interval_ms == 0 && saved.pieces.len() > saved.base)
-            {
-                differences.push(format!(
-                    "Topic {name}: an earlier release wrote this backup, so deleted keys may be back."
-                ));
-            }
-        }
-        let is_reset = |topic: &Topic| {
-            !topic.is_tiered && !topic.is_compacted && topic.partitions.iter().any(|saved| saved.end > 0)
-        };
-        if self.saved.topics.values().any(is_reset) || outcome.is_some_and(|outcome| outcome.is_renumbered) {
-            differences.push("Topics that are not tiered start again at offset 0.".to_owned());
-        }
-        differences.extend(outcome.iter().flat_map(|outcome| &outcome.differences).cloned());
-        differences.extend(
-            (lost > 0).then(|| format!("The records at {lost} offsets are not in the store; see LOST.")),
-        );
-        differences.extend((aborts > 0).then(|| {
-            format!("{aborts} transaction markers are not in the store, and became aborts; see ABORTED.")
-        }));
+
+        let differences = self.differences(outcome, &partitions);
         let backup = self.backup().map(|id| BackupSummary {
             id: id.0.to_string(),
             time: time::format(self.saved.time),
@@ -231,5 +213,44 @@ impl Restore {
             differences,
             problems,
         }
+    }
+
+    /// Lists how the restored cluster differs from the former one.
+    fn differences(&self, outcome: Option<&Outcome>, partitions: &[PartitionReport]) -> Vec<String> {
+        let mut differences = [&self.damage, &self.differences, &self.saved.not_saved, &self.repeated_jobs()]
+            .map(Vec::as_slice)
+            .concat();
+        for (name, topic) in &self.saved.topics {
+            // Earlier releases merged later pieces from a log that had lost its tombstones.
+            if topic
+                .partitions
+                .iter()
+                .any(|saved| self.saved.interval_ms == 0 && saved.pieces.len() > saved.base)
+            {
+                differences.push(format!(
+                    "Topic {name}: an earlier release wrote this backup, so deleted keys may be back."
+                ));
+            }
+        }
+
+        let is_reset = |topic: &Topic| {
+            !topic.is_tiered && !topic.is_compacted && topic.partitions.iter().any(|saved| saved.end > 0)
+        };
+        if self.saved.topics.values().any(is_reset) || outcome.is_some_and(|outcome| outcome.is_renumbered) {
+            differences.push("Topics that are not tiered start again at offset 0.".to_owned());
+        }
+        differences.extend(outcome.iter().flat_map(|outcome| &outcome.differences).cloned());
+
+        let lost: i64 = partitions.iter().map(|partition| partition.lost).sum();
+        if lost > 0 {
+            differences.push(format!("The records at {lost} offsets are not in the store; see LOST."));
+        }
+        let aborts: i64 = partitions.iter().filter_map(|partition| partition.aborted).sum();
+        if aborts > 0 {
+            differences.push(format!(
+                "{aborts} transaction markers are not in the store, and became aborts; see ABORTED."
+            ));
+        }
+        differences
     }
 }

@@ -19,11 +19,11 @@ const EPOCH_MARGIN: i32 = 1000;
 
 /// The offsets of a restored partition.
 pub(super) struct Layout {
-    /// Those with records. If it is empty, it is at `next`.
+    /// The offsets that have records. An empty range is at `next`.
     pub(super) records: Range<i64>,
     /// The offset at which the partition continues.
     pub(super) next: i64,
-    /// Those that the store once had, and lacks.
+    /// The offsets that the store once had, and now lacks.
     pub(super) missing: Vec<Range<i64>>,
     /// How many of the offsets in the backup do not come back.
     pub(super) lost: i64,
@@ -49,16 +49,18 @@ impl Restore {
     pub(super) fn layout(&self, name: &str, index: usize) -> Layout {
         let (topic, extent) = (&self.saved.topics[name], self.extent(name, index));
         let saved = &topic.partitions[index];
-        // A gap of a later leader epoch than the backup's is a restore's own.
+        // A gap segment with a later leader epoch than the backup's was written by a restore.
         let epoch = if topic.is_in_no_backup { i32::MAX } else { topic.leader_epoch };
         let uploaded_end = saved.uploaded.max(extent.damaged_end());
         let next = saved.end.max(saved.start).max(extent.end()).max(uploaded_end);
+
         let with_records = || extent.spans.iter().filter(|span| !span.segment.is_gap());
-        let records = with_records()
-            .next()
-            .zip(with_records().next_back())
-            .map_or(next..next, |(first, last)| first.start.0..last.end.0);
+        let records = match (with_records().next(), with_records().next_back()) {
+            (Some(first), Some(last)) => first.start.0..last.end.0,
+            _ => next..next,
+        };
         let records_end = if records.is_empty() { 0 } else { records.end };
+
         // Retention has gone on in a topic that an earlier run has opened.
         let start =
             if topic.is_in_no_backup || self.open.contains(name) { records.start } else { saved.start };
@@ -80,20 +82,23 @@ impl Restore {
     /// Writes the rebuilt objects and the gaps of a topic that is about to be created.
     pub(super) async fn prepare_segments(&self, name: &str, id: TopicId, now_ms: i64) -> Result<()> {
         for index in 0..self.saved.topics[name].partitions.len() {
-            let (extent, next) = (self.extent(name, index), Offset(self.layout(name, index).next));
-            for (gap, kind) in extent
-                .stale_gaps
-                .iter()
-                .flat_map(|gap| ObjectKind::ALL.into_iter().rev().map(move |kind| (gap, kind)))
-            {
-                self.store.delete(&gap.key(&self.settings.key_prefix, kind)).await?;
+            let extent = self.extent(name, index);
+            let next = Offset(self.layout(name, index).next);
+            for gap in &extent.stale_gaps {
+                for kind in ObjectKind::ALL.into_iter().rev() {
+                    self.store.delete(&gap.key(&self.settings.key_prefix, kind)).await?;
+                }
             }
             for rebuilt in &extent.rebuilt {
                 rebuilt.store(&*self.store, &self.settings).await?;
             }
+
+            // A gap segment covers the offsets between the stored records and the offset at which the partition
+            // continues.
             if extent.end() >= next.0 {
                 continue;
             }
+
             let previous = match &extent.newest {
                 Some(newest) => Some(self.reader().indexes(newest, extent).await?),
                 None => None,
@@ -107,6 +112,7 @@ impl Restore {
                 LeaderEpoch(self.leader_epoch(name).0 - 1),
                 offsets.clone(),
             );
+
             let partition = RemotePartition::new(name.into(), id, PartitionIndex(index as i32));
             let unique =
                 Uuid::from_u128(id.0.as_u128() ^ ((index as u128) << 64 | u128::from(now_ms.unsigned_abs())));

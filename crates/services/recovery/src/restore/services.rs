@@ -26,14 +26,15 @@ pub(super) struct Connectors {
 /// The connectors that the restored records name.
 #[derive(Default)]
 pub(super) struct SeenConnectors {
-    /// By offsets, or by a configuration in a topic with foreign records.
+    /// The connectors that have restored offsets, or a configuration in a topic that also has other records.
     named: BTreeSet<String>,
     stopped: BTreeSet<String>,
 }
 
 impl SeenConnectors {
+    /// Notes the connector that a restored record names, and marks the record if it is a sink's offset entry.
     pub(super) fn adapt(&mut self, record: &mut Record) {
-        /// Users' keys can look like those of offsets.
+        /// Limits the memory, because users' keys can look like the keys of Connect's offsets.
         const NAMES_MAX: usize = 10_000;
         if record.value.is_some() && self.named.len() < NAMES_MAX {
             self.named.extend(configured_connector(record).map(str::to_owned));
@@ -65,7 +66,8 @@ async fn read_table(cluster: &dyn ClusterApi, name: &str) -> Result<BTreeMap<Opt
 }
 
 impl Restore {
-    /// Statements are not saved. Run again, they get the same query ids, and would adopt the former offsets and state.
+    /// Removes the groups and the internal topics of SQL queries whose statements were not saved. When the statements
+    /// are run again, they get the same query ids, and would adopt the former offsets and state.
     pub(super) fn leave_out_sql_state(&mut self) {
         let lost = self.saved.topics.iter().filter(|(_, topic)| !topic.is_tiered && !topic.is_compacted);
         let services =
@@ -83,7 +85,8 @@ impl Restore {
         &self,
         cluster: &dyn ClusterApi,
     ) -> Result<BTreeMap<String, Connectors>> {
-        let (topics, mut found) = (cluster.topics().await?, BTreeMap::new());
+        let topics = cluster.topics().await?;
+        let mut found = BTreeMap::new();
         for name in self.saved.topics.keys() {
             let Some(connectors) = self.connectors_in(name).await? else { continue };
             if !self.is_done(&topic_step(name)) && topics.iter().any(|topic| *topic.name == **name) {
@@ -105,12 +108,14 @@ impl Restore {
         Ok(found)
     }
 
-    /// Returns `None` at the first saved record that Connect would not write, or if there is no connector.
+    /// Reads the connectors of a saved Connect config topic. Returns `None` if the topic has a record that Connect
+    /// would not write, or has no connector.
     async fn connectors_in(&self, name: &str) -> Result<Option<Connectors>> {
         let (Some(place), [partition]) = (self.place(name, 0), &self.saved.topics[name].partitions[..])
         else {
             return Ok(None);
         };
+
         let mut connectors = Connectors::default();
         for piece in partition.pieces.iter().filter(|piece| piece.to > partition.start) {
             for (_, record) in place.intact_records(piece, partition.start, &mut connectors.damage).await? {
@@ -121,12 +126,13 @@ impl Restore {
                 }
             }
         }
+
         connectors.configs.retain(|_, config| configured_connector(config).is_some());
         Ok(Some(connectors).filter(|connectors| !connectors.configs.is_empty()))
     }
 
-    /// Creates the connectors that the cluster lacks, in the state STOPPED and so without tasks. Running workers may write
-    /// to the topic meanwhile, so it is compared by key.
+    /// Creates the connectors that the cluster lacks, in the state STOPPED and so without tasks. Running workers may
+    /// write to the config topic meanwhile, so records are compared by key and not by offset.
     pub(super) async fn restore_connectors(
         &self,
         cluster: &dyn ClusterApi,
@@ -140,10 +146,11 @@ impl Restore {
             return Ok(());
         };
         self.prepare_table(cluster, name, &|index| Place { index, ..place }, outcome).await?;
+
         let present = read_table(cluster, name).await?;
         for (connector, config) in connectors.configs {
             let (own, step) = (present.get(&config.key), connector_step(name, &connector));
-            // It may have been resumed since.
+            // An earlier run has restored this connector, and the operator may have resumed it since.
             if own.is_some() && self.is_done(&step) {
                 continue;
             }
@@ -152,12 +159,14 @@ impl Restore {
                     "Connector {connector} keeps the other configuration that it has in this cluster."
                 ));
             }
+
             let records =
                 [stop_connector(name, &connector)].into_iter().chain(own.is_none().then_some(config));
             cluster.write(records.collect()).await?;
             journal.record(&step, &[]).await?;
             outcome.differences.push(format!("Connector {connector} is stopped in {name}. {RISK}."));
         }
+
         self.finish_table(cluster, name).await?;
         match connectors.damage.is_empty() {
             true => journal.record(&topic_step(name), &[]).await,

@@ -1,7 +1,7 @@
 //! Writes the saved records of a compacted topic.
 //!
-//! The journal notes where they begin in each partition before the first is written. Another run compares what the
-//! partition has with the saved records, and writes the rest.
+//! Before the first record is written, the journal notes the offset at which the records begin in each partition.
+//! Another run compares what the partition has with the saved records, and writes the rest.
 
 use client::admin::ConfigChange;
 use cluster_access::{Error, Result};
@@ -22,7 +22,9 @@ impl Restore {
     ) -> Result<()> {
         let (Some(first), topic) = (self.place(name, 0), &self.saved.topics[name]) else { return Ok(()) };
         let place = |index| Place { index, ..first };
-        let (step, done) = (format!("writing {name}"), self.journal.get(self.backup(), &topic_step(name)));
+
+        let step = format!("writing {name}");
+        let done = self.journal.get(self.backup(), &topic_step(name));
         let mut starts = done.or(self.journal.get(self.backup(), &step)).unwrap_or_default().to_vec();
         starts.resize(topic.partitions.len(), 0);
         if done.is_none() {
@@ -40,7 +42,10 @@ impl Restore {
             self.prepare_table(cluster, name, &place, outcome).await?;
             journal.record(&step, &starts).await?;
         }
-        let (target, problems) = (done.is_none().then_some(cluster), outcome.problems.len());
+
+        // A topic that an earlier run has finished is only read, because groups need its former offsets.
+        let target = done.is_none().then_some(cluster);
+        let problems = outcome.problems.len();
         for ((index, partition), start) in topic.partitions.iter().enumerate().zip(&starts) {
             let (mut offsets, mut damage) = (vec![-1; *start as usize], Vec::new());
             let restored = match partition.lacks_records() {
@@ -63,6 +68,7 @@ impl Restore {
             }
             outcome.problems.extend(damage.iter().map(|damage| format!("{name}-{index}: {damage}")));
         }
+
         if done.is_some() {
             return Ok(());
         }
@@ -74,7 +80,7 @@ impl Restore {
         }
     }
 
-    /// Returns `None` without a backup.
+    /// Returns a partition's place in the backup, or `None` if no backup is restored.
     pub(super) fn place<'a>(&'a self, topic: &'a str, index: usize) -> Option<Place<'a>> {
         let (_, folder) = self.folder.as_ref()?;
         Some(Place { store: &*self.store, folder, topic, topic_id: &self.saved.topics[topic].id, index })
@@ -87,7 +93,8 @@ impl Restore {
         if changes.is_empty() { Ok(()) } else { cluster.alter_topic(name, &changes).await }
     }
 
-    /// Sets the configs with which a topic takes its saved records, and keeps them. A client may have created it.
+    /// Sets the configs with which a topic accepts its saved records, and does not delete them at once. The topic may
+    /// have other configs, because a client may have created it.
     pub(super) async fn prepare_table<'a>(
         &self,
         cluster: &dyn ClusterApi,
@@ -99,9 +106,13 @@ impl Restore {
         let mut wanted = topic.configs.clone();
         wanted.extend(configs::WHILE_WRITING.map(|(name, value)| (name.to_owned(), value.to_owned())));
         let mut changes = configs::changes_to(&present, &wanted);
-        present
-            .iter_mut()
-            .for_each(|entry| entry.value = wanted.get(&entry.name).cloned().or(entry.value.take()));
+
+        // Retention is judged by the configs that the topic will have.
+        for entry in &mut present {
+            if let Some(value) = wanted.get(&entry.name) {
+                entry.value = Some(value.clone());
+            }
+        }
         if value(&present, "cleanup.policy").is_some_and(|policy| policy.contains("delete")) {
             let (mut oldest, mut bytes) = (None, 0);
             for (index, partition) in topic.partitions.iter().enumerate() {
@@ -115,6 +126,7 @@ impl Restore {
                 changes.push((limit.name.to_owned(), ConfigChange::Set("-1".to_owned())));
             }
         }
+
         if changes.is_empty() {
             return Ok(());
         }

@@ -17,15 +17,17 @@ impl Restore {
     /// The store is unavailable.
     pub async fn verify(mut self, progress: impl Fn(&str)) -> Result<Report> {
         let mut problems = std::mem::take(&mut self.damage);
-        // The heartbeat does not show this if the brokers cannot write to the store at all.
+        // The age is checked against the clock, because the heartbeat stops too if the brokers cannot write to the
+        // store at all.
         let age_ms = cluster_access::time::now_ms().saturating_sub(self.saved.time);
         if self.saved.interval_ms > 0 && self.is_stale_after(age_ms) {
             problems.push(format!("The backup is stale: it is {} s old.", age_ms / 1000));
         }
+
         for (name, extents) in &self.extents {
             progress(&format!("reading the segments of {name}"));
             for (index, extent) in extents {
-                // A later one may be an upload in flight.
+                // A rebuilt segment after the saved end of the uploads may be an upload in flight, and is no damage.
                 let uploaded = self.saved.topics[name].partitions[*index].uploaded;
                 let rebuilt = extent
                     .rebuilt
@@ -35,6 +37,7 @@ impl Restore {
                 problems.extend(rebuilt.map(|start| {
                     format!("{name}-{index}: the manifest or the indexes at offset {start} are damaged")
                 }));
+
                 let needed: Vec<_> = extent.spans.iter().map(|span| &span.segment).collect();
                 let checks: Vec<_> =
                     needed.iter().map(|segment| self.verify_segment(segment, extent)).collect();
@@ -52,6 +55,7 @@ impl Restore {
                 }
             }
         }
+
         for (name, topic) in self.saved.topics.iter().filter(|(_, topic)| topic.is_compacted) {
             for (index, partition) in topic.partitions.iter().enumerate() {
                 let Some(place) = self.place(name, index) else { break };
@@ -60,6 +64,7 @@ impl Restore {
                 problems.extend(damage.iter().map(|damage| format!("{name}-{index}: {damage}")));
             }
         }
+
         self.problems.extend(problems);
         Ok(self.report(None))
     }
@@ -70,7 +75,7 @@ impl Restore {
             indexes.verify_log(&*self.store, &self.settings.key_prefix).await.map_err(|(_, error)| error)
         };
         let Err(error) = read.await else { return Ok(()) };
-        // Retention deletes the manifest first.
+        // An error is no damage if retention is deleting the segment, which deletes the manifest first.
         match self.store.get(&segment.key(&self.settings.key_prefix, ObjectKind::Manifest), None).await {
             Err(StoreError::NotFound(_)) => Ok(()),
             _ => Err(error),

@@ -10,8 +10,8 @@ use service_runtime::object_stores::{AccessKey, ConfigError, S3Options, s3_endpo
 
 use super::{Integrity, built, retry};
 
-/// Object Lock requires a checksum header, and some S3-compatible stores refuse it. So after a write is refused as
-/// invalid, the next ones try the other way.
+/// A bucket with two clients. Object Lock requires a checksum header, and some S3-compatible stores refuse that
+/// header. So after a write is refused as invalid, the next requests use the other client.
 pub(super) struct Bucket {
     with_checksum: Arc<dyn ObjectStore>,
     without_checksum: Arc<dyn ObjectStore>,
@@ -46,7 +46,8 @@ impl Bucket {
         }
     }
 
-    /// object_store has the status only in the text of its error.
+    /// Switches to the other client if the checksum header may have caused the failure. `object_store` has the HTTP
+    /// status only in the text of its error.
     pub(super) fn on_failed_write(&self, client: &Arc<dyn ObjectStore>, cause: &str) {
         // A bucket policy may forbid unsigned payloads.
         let may_need_hash = self.integrity == Integrity::CheckedByReader && cause.contains("403 Forbidden");
@@ -67,6 +68,7 @@ fn builder(settings: &S3, omits_checksum: bool) -> Result<AmazonS3Builder, Confi
     if let Some((id, secret)) = &settings.keys {
         options.access_key = AccessKey::parse(id, secret.expose(), "")?;
     }
+
     let mut builder = options.builder()?.with_retry(retry()).with_disable_bulk_delete(true);
     if let Some(endpoint) = inherited_endpoint
         && !settings.is_path_style
