@@ -13,11 +13,11 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::group_processes::{configuration, configure_node};
 use super::ports::free_address;
-use super::process::{Process, Said, Who};
+use super::process::{Origin, OutputLine, Process};
 use super::{NODE, WORKER};
 
 /// How long a demo waits without progress.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A process that the script kills.
 #[derive(Clone, Copy, Debug)]
@@ -29,22 +29,24 @@ enum Victim {
 /// Each kill with the percentage of the total after which it comes.
 const SCRIPT: [(u32, Victim); 3] = [(25, Victim::Worker(0)), (50, Victim::Node), (75, Victim::Worker(1))];
 
-pub(super) struct Stage<'a> {
+/// The running processes of a Connect demo, with its progress bar and output.
+pub(super) struct ConnectCluster<'a> {
     pub(super) console: &'a mut Console,
     pub(super) bar: ProgressBar,
     total: u32,
     quiet: bool,
     start: Instant,
     pub(super) server: String,
+    /// The node's properties file and process.
     node: (String, Option<Process>),
     /// Each worker's properties file, address and process.
     workers: Vec<(String, String, Option<Process>)>,
-    lines: UnboundedReceiver<Said>,
-    speaker: UnboundedSender<Said>,
+    lines: UnboundedReceiver<OutputLine>,
+    line_sender: UnboundedSender<OutputLine>,
     pub(super) killed: Vec<&'static str>,
 }
 
-pub(super) fn cannot(error: impl std::fmt::Display) -> Failure {
+pub(super) fn setup_error(error: impl std::fmt::Display) -> Failure {
     Failure::Error(format!("cannot prepare the demo: {error}"))
 }
 
@@ -52,7 +54,7 @@ pub(super) fn cannot(error: impl std::fmt::Display) -> Failure {
 fn write(folder: &Path, name: &str, properties: &Properties) -> Result<String> {
     let lines: String = properties.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
     let file = folder.join(name);
-    std::fs::write(&file, lines).map_err(cannot)?;
+    std::fs::write(&file, lines).map_err(setup_error)?;
     Ok(file.display().to_string())
 }
 
@@ -60,9 +62,9 @@ fn properties(entries: &[(&str, &str)]) -> Properties {
     entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-impl<'a> Stage<'a> {
+impl<'a> ConnectCluster<'a> {
     /// Starts the node and the workers. `total` is how much the demo produces, with its unit.
-    pub(super) async fn set(
+    pub(super) async fn launch(
         folder: &Path,
         quiet: bool,
         total: (u32, &'static str),
@@ -71,6 +73,7 @@ impl<'a> Stage<'a> {
     ) -> Result<Self> {
         let server = configure_node(folder)?;
         let node = configuration(folder).display().to_string();
+
         let mut workers = Vec::new();
         for number in 0..2 {
             let address = free_address()?.to_string();
@@ -97,8 +100,9 @@ impl<'a> Stage<'a> {
             ]);
             workers.push((write(folder, &format!("worker-{number}.properties"), &settings)?, address, None));
         }
-        let (speaker, lines) = unbounded_channel();
-        let mut stage = Self {
+
+        let (line_sender, lines) = unbounded_channel();
+        let mut cluster = Self {
             console,
             bar: progress::bar(total.0.into(), total.1),
             total: total.0,
@@ -108,14 +112,15 @@ impl<'a> Stage<'a> {
             node: (node, None),
             workers,
             lines,
-            speaker,
+            line_sender,
             killed: Vec::new(),
         };
-        stage.start(Victim::Node)?;
-        stage.wait_for(" serving ").await?;
-        stage.start(Victim::Worker(0))?;
-        stage.start(Victim::Worker(1))?;
-        Ok(stage)
+
+        cluster.start(Victim::Node)?;
+        cluster.wait_for(" serving ").await?;
+        cluster.start(Victim::Worker(0))?;
+        cluster.start(Victim::Worker(1))?;
+        Ok(cluster)
     }
 
     pub(super) fn worker_address(&self) -> &str {
@@ -125,13 +130,12 @@ impl<'a> Stage<'a> {
     /// Shows the progress, and makes the kills that are due.
     pub(super) fn advance(&mut self, done: u32) -> Result<()> {
         self.bar.set_position(done.into());
-        let is_due = |(percent, _): &&(u32, Victim)| {
-            u64::from(done) * 100 >= u64::from(self.total) * u64::from(*percent)
-        };
-        SCRIPT.get(self.killed.len()).filter(is_due).map_or(Ok(()), |(_, victim)| self.kill(*victim))
+        let Some((percent, victim)) = SCRIPT.get(self.killed.len()) else { return Ok(()) };
+        let is_due = u64::from(done) * 100 >= u64::from(self.total) * u64::from(*percent);
+        if is_due { self.kill(*victim) } else { Ok(()) }
     }
 
-    /// Prints the kills and the result of the check, and returns whether that is right.
+    /// Prints the kills and the result of the check, and returns whether the check passed.
     pub(super) fn conclude(&mut self, result: std::result::Result<String, String>) -> bool {
         self.bar.finish_and_clear();
         self.console.line(format_args!("Killed: {}.", self.killed.join(", ")));
@@ -148,12 +152,12 @@ impl<'a> Stage<'a> {
     fn start(&mut self, who: Victim) -> Result<()> {
         match who {
             Victim::Node => {
-                self.node.1 = Some(Process::start(Who::Node(0), &[NODE, &self.node.0], &self.speaker)?)
+                self.node.1 = Some(Process::start(Origin::Node(0), &[NODE, &self.node.0], &self.line_sender)?)
             }
             Victim::Worker(number) => {
                 let (file, _, process) = &mut self.workers[number];
-                let who = Who::Worker(u32::try_from(number).unwrap_or(0));
-                *process = Some(Process::start(who, &[WORKER, file], &self.speaker)?);
+                let who = Origin::Worker(u32::try_from(number).unwrap_or(0));
+                *process = Some(Process::start(who, &[WORKER, file], &self.line_sender)?);
             }
         }
         Ok(())
@@ -170,13 +174,14 @@ impl<'a> Stage<'a> {
             Victim::Node => self.node.1 = None,
             Victim::Worker(number) => self.workers[number].2 = None,
         }
-        self.tell(format_args!("kill -9: {name}"));
+        self.print_progress(format_args!("kill -9: {name}"));
         self.killed.push(name);
         self.start(who)
     }
 
+    /// Waits until a process prints a line that contains `text`.
     async fn wait_for(&mut self, text: &str) -> Result<()> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         let mut last = String::new();
         loop {
             match tokio::time::timeout_at(deadline, self.lines.recv()).await {
@@ -187,7 +192,8 @@ impl<'a> Stage<'a> {
         }
     }
 
-    pub(super) fn tell(&mut self, text: std::fmt::Arguments<'_>) {
+    /// Prints a progress line, unless `--quiet` is set.
+    pub(super) fn print_progress(&mut self, text: std::fmt::Arguments<'_>) {
         if !self.quiet {
             let time = self.start.elapsed().as_secs_f64();
             self.bar.suspend(|| self.console.line(format_args!("{time:6.2} s  {text}")));
@@ -197,9 +203,9 @@ impl<'a> Stage<'a> {
 
     /// Submits a connector to any worker that accepts it.
     pub(super) async fn connect(&mut self, name: &str, config: serde_json::Value) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let said =
+            let last_error =
                 match put(&self.workers[0].1, &format!("/connectors/{name}/config"), &config.to_string())
                     .await
                 {
@@ -209,7 +215,7 @@ impl<'a> Stage<'a> {
                     Err(error) => error.to_string(),
                 };
             if Instant::now() > deadline {
-                return failed(format!("No worker accepted the connector {name}: {said}"));
+                return failed(format!("No worker accepted the connector {name}: {last_error}"));
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

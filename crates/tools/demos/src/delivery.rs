@@ -16,6 +16,7 @@ pub(super) async fn deliver(
 ) -> Result<Duration> {
     let producer = Producer::builder(&server).linger(Duration::from_millis(2)).client_id("demo");
     let producer = producer.build().await?;
+
     let failure = Arc::new(Mutex::new(None));
     let start = Instant::now();
     for index in 0..records {
@@ -30,6 +31,7 @@ pub(super) async fn deliver(
             pace(start, Duration::from_micros((index + 1) * 1_000_000 / rate)).await;
         }
     }
+
     producer.close().await?;
     let failure = failure.lock().take();
     failure.map_or(Ok(start.elapsed()), |error| Err(error.into()))

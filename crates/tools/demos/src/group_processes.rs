@@ -1,7 +1,7 @@
 //! The processes of a consumer group demo (a node and the members), their output, and the script that starts,
 //! stops and kills them.
 //!
-//! Invariant: a script step (a [`Scene`]) begins only when all partitions are served again after the previous
+//! Invariant: a [`Step`] of the script begins only when all partitions are served again after the previous
 //! one, so each kill hits a stable group and its downtime can be measured.
 
 use std::collections::BTreeMap;
@@ -22,15 +22,15 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 
 use super::delivery::deliver;
-use super::group_view::Board;
+use super::group_view::GroupView;
 use super::latencies::Latencies;
 use super::member::{CLASSIC, CONSUMER};
-use super::process::{Process, Said, Who};
+use super::process::{Origin, OutputLine, Process};
 use super::{Common, LocalCluster, MEMBER, NODE};
 
 /// A step of the script.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Scene {
+pub(super) enum Step {
     /// This many new members join.
     Join(u32),
     /// All but this many members leave.
@@ -54,9 +54,9 @@ pub(super) struct Setup {
     pub(super) records: u64,
     pub(super) noun: &'static str,
     /// Each step with the percentage of records after which it runs.
-    pub(super) script: &'static [(u64, Scene)],
+    pub(super) script: &'static [(u64, Step)],
     /// Extra arguments for the members.
-    pub(super) told: Vec<String>,
+    pub(super) member_arguments: Vec<String>,
 }
 
 /// Overrides of the node's defaults: short session timeouts and frequent compaction.
@@ -72,9 +72,10 @@ const SETTINGS: [(&str, &str); 8] = [
 ];
 
 /// The demo fails if the group makes no progress for this long.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) struct Cast<'a> {
+/// The running processes of a consumer group demo, and what the driver knows about them.
+pub(super) struct GroupRun<'a> {
     console: &'a mut Console,
     bar: ProgressBar,
     start: Instant,
@@ -86,7 +87,7 @@ pub(super) struct Cast<'a> {
     /// A multi-node cluster and the node to kill: a partition leader that is not the active controller.
     cluster: Option<(Box<dyn LocalCluster>, u16)>,
     /// How many times the node has been started.
-    lives: u32,
+    node_starts: u32,
     /// When the node was killed; `None` once it has restarted.
     node_killed: Option<Duration>,
     /// When the node was killed; set from its restart until a member consumes again.
@@ -94,19 +95,19 @@ pub(super) struct Cast<'a> {
     members: BTreeMap<u32, Process>,
     leaving: BTreeMap<u32, Process>,
     /// The number of members ever started. Member numbers are not reused.
-    entered: u32,
+    members_started: u32,
     killed: Vec<String>,
-    board: Board,
+    view: GroupView,
     /// Whether the assignment has changed since it was last printed.
     changed: bool,
-    lines: UnboundedReceiver<Said>,
-    speaker: UnboundedSender<Said>,
+    lines: UnboundedReceiver<OutputLine>,
+    line_sender: UnboundedSender<OutputLine>,
     sending: Option<JoinHandle<Result<Duration>>>,
     sent_in: Duration,
-    late: Latencies,
+    latencies: Latencies,
     /// The latencies before the first script step.
-    late_before: Option<Latencies>,
-    last_news: Instant,
+    undisturbed_latencies: Option<Latencies>,
+    last_progress: Instant,
     /// Dropped last, so that its directory is removed after all processes have exited.
     setup: Setup,
 }
@@ -114,7 +115,7 @@ pub(super) struct Cast<'a> {
 /// Writes the properties file of a node with its data in `directory`, and returns its address. The port stays
 /// the same across restarts.
 pub(super) fn configure_node(directory: &Path) -> Result<String> {
-    let cannot = |error: std::io::Error| Failure::Error(format!("cannot configure the node: {error}"));
+    let setup_error = |error: std::io::Error| Failure::Error(format!("cannot configure the node: {error}"));
     let server = super::ports::free_address()?.to_string();
     let given = [("listeners", format!("PLAINTEXT://{server}"))].into_iter();
     let settings = SETTINGS.iter().map(|(name, value)| (*name, (*value).to_owned()));
@@ -122,7 +123,7 @@ pub(super) fn configure_node(directory: &Path) -> Result<String> {
     let data = directory.join("data");
     let properties = NodeConfig::without_file(&data.to_string_lossy(), given.collect::<Properties>());
     let lines: String = properties.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
-    std::fs::write(configuration(directory), lines).map_err(cannot)?;
+    std::fs::write(configuration(directory), lines).map_err(setup_error)?;
     Ok(server)
 }
 
@@ -131,11 +132,11 @@ pub(super) fn configuration(directory: &Path) -> PathBuf {
     directory.join("server.properties")
 }
 
-impl<'a> Cast<'a> {
+impl<'a> GroupRun<'a> {
     /// Starts a node unless a cluster was given, creates the topic, and starts the members.
-    pub(super) async fn assemble(setup: Setup, console: &'a mut Console) -> Result<Self> {
-        let (speaker, lines) = unbounded_channel();
-        let mut cast = Self {
+    pub(super) async fn launch(setup: Setup, console: &'a mut Console) -> Result<Self> {
+        let (line_sender, lines) = unbounded_channel();
+        let mut run = Self {
             bar: progress::bar(setup.records, setup.noun),
             start: Instant::now(),
             server: setup.common.bootstrap_server.clone().unwrap_or_default(),
@@ -143,42 +144,44 @@ impl<'a> Cast<'a> {
             watch: Default::default(),
             node: None,
             cluster: None,
-            lives: 0,
+            node_starts: 0,
             node_killed: None,
             silent_since: None,
             members: BTreeMap::new(),
             leaving: BTreeMap::new(),
-            entered: 0,
+            members_started: 0,
             killed: Vec::new(),
-            board: Board::new(usize::try_from(setup.partitions).unwrap_or(0)),
+            view: GroupView::new(usize::try_from(setup.partitions).unwrap_or(0)),
             changed: false,
             lines,
-            speaker,
+            line_sender,
             sending: None,
             sent_in: Duration::ZERO,
-            late: Latencies::default(),
-            late_before: None,
-            last_news: Instant::now(),
+            latencies: Latencies::default(),
+            undisturbed_latencies: None,
+            last_progress: Instant::now(),
             setup,
             console,
         };
-        if cast.server.is_empty() && cast.setup.common.nodes > 1 {
-            cast.start_cluster().await?;
-        } else if cast.server.is_empty() {
-            cast.server = configure_node(cast.setup.directory.path())?;
-            cast.start_node()?;
+
+        if run.server.is_empty() && run.setup.common.nodes > 1 {
+            run.start_cluster().await?;
+        } else if run.server.is_empty() {
+            run.server = configure_node(run.setup.directory.path())?;
+            run.start_node()?;
         }
-        let admin = Admin::connect(ClientOptions::new(&cast.server)).await?;
-        cast.watch = cast.setup.common.host.watch(&cast.server, None)?;
-        let mut topic = NewTopic::new(&cast.topic).partitions(cast.setup.partitions);
-        for (name, value) in cast.setup.topic_configs {
+
+        let admin = Admin::connect(ClientOptions::new(&run.server)).await?;
+        run.watch = run.setup.common.host.watch(&run.server, None)?;
+        let mut topic = NewTopic::new(&run.topic).partitions(run.setup.partitions);
+        for (name, value) in run.setup.topic_configs {
             topic = topic.config(*name, *value);
         }
         admin.create_topics(&[topic], false).await?.remove(0)?;
-        if let Some((_, killed)) = &mut cast.cluster {
+        if let Some((_, killed)) = &mut run.cluster {
             // The new topic's metadata may not have reached every broker yet.
             let described = loop {
-                match admin.describe_topics(&[cast.topic.as_str().into()]).await?.remove(0) {
+                match admin.describe_topics(&[run.topic.as_str().into()]).await?.remove(0) {
                     Err(error) if error.retriable() => tokio::time::sleep(Duration::from_millis(20)).await,
                     described => break described?,
                 }
@@ -186,15 +189,16 @@ impl<'a> Cast<'a> {
             let leaders = described.partitions.iter().filter_map(|partition| partition.leader);
             *killed = leaders.filter_map(|id| u16::try_from(id.0).ok()).find(|id| *id != 1).unwrap_or(2);
         }
-        let (server, topic, members) = (cast.server.clone(), cast.topic.clone(), cast.setup.members);
-        cast.tell(format_args!("{members} members join group {topic} on {server}"));
-        for _ in 0..cast.setup.members {
-            cast.enter()?;
+
+        let (server, topic, members) = (run.server.clone(), run.topic.clone(), run.setup.members);
+        run.print_progress(format_args!("{members} members join group {topic} on {server}"));
+        for _ in 0..run.setup.members {
+            run.start_member()?;
         }
-        while !cast.board.is_settled(cast.members.len()) {
-            cast.heard().await?;
+        while !run.view.is_settled(run.members.len()) {
+            run.next_event().await?;
         }
-        Ok(cast)
+        Ok(run)
     }
 
     /// Starts the requested number of nodes, and waits until the cluster has formed.
@@ -208,20 +212,20 @@ impl<'a> Cast<'a> {
     }
 
     fn start_node(&mut self) -> Result<()> {
-        self.lives += 1;
-        let (who, file) = (Who::Node(self.lives), configuration(self.setup.directory.path()));
-        self.node = Some(Process::start(who, &[NODE, &file.to_string_lossy()], &self.speaker)?);
+        self.node_starts += 1;
+        let (who, file) = (Origin::Node(self.node_starts), configuration(self.setup.directory.path()));
+        self.node = Some(Process::start(who, &[NODE, &file.to_string_lossy()], &self.line_sender)?);
         Ok(())
     }
 
-    fn enter(&mut self) -> Result<()> {
-        self.entered += 1;
+    fn start_member(&mut self) -> Result<()> {
+        self.members_started += 1;
         let is_own = self.node.is_some() || self.cluster.is_some();
         let protocol = if is_own { CONSUMER } else { CLASSIC };
         let mut arguments = vec![MEMBER, self.setup.demo, &self.server, &self.topic, protocol];
-        arguments.extend(self.setup.told.iter().map(String::as_str));
-        let member = Process::start(Who::Member(self.entered), &arguments, &self.speaker)?;
-        self.members.insert(self.entered, member);
+        arguments.extend(self.setup.member_arguments.iter().map(String::as_str));
+        let member = Process::start(Origin::Member(self.members_started), &arguments, &self.line_sender)?;
+        self.members.insert(self.members_started, member);
         Ok(())
     }
 
@@ -236,11 +240,11 @@ impl<'a> Cast<'a> {
     /// Whether the script has finished and a stable group has consumed all records.
     pub(super) fn is_over(&self) -> bool {
         let all = self.setup.script.is_empty() && self.node_killed.is_none() && self.sending.is_none();
-        all && self.board.records() >= self.setup.records && self.board.is_settled(self.members.len())
+        all && self.view.records() >= self.setup.records && self.view.is_settled(self.members.len())
     }
 
     /// Waits for the next event, and returns it if it is a demo-specific line. Cancel safe.
-    pub(super) async fn heard(&mut self) -> Result<Option<String>> {
+    pub(super) async fn next_event(&mut self) -> Result<Option<String>> {
         let sending = &mut self.sending;
         let sent = async {
             match sending {
@@ -248,7 +252,8 @@ impl<'a> Cast<'a> {
                 None => std::future::pending().await,
             }
         };
-        let deadline = tokio::time::Instant::from_std(self.last_news + PATIENCE);
+
+        let deadline = tokio::time::Instant::from_std(self.last_progress + TIMEOUT);
         let said = tokio::select! {
             said = self.lines.recv() => said,
             sent = sent => {
@@ -257,32 +262,34 @@ impl<'a> Cast<'a> {
                 None
             }
             () = tokio::time::sleep_until(deadline) => {
-                return failed(format!("The group has made no progress for {} s.", PATIENCE.as_secs()));
+                return failed(format!("The group has made no progress for {} s.", TIMEOUT.as_secs()));
             }
         };
+
         let own = match said {
-            Some((Who::Node(life), line)) => self.hear_node(life, line.as_deref())?,
-            Some((Who::Member(member), Some(line))) => self.hear_member(member, line),
-            Some((Who::Member(member), None)) => self.hear_farewell(member)?,
-            Some((Who::Worker(_), _)) | None => None,
+            Some((Origin::Node(life), line)) => self.on_node_line(life, line.as_deref())?,
+            Some((Origin::Member(member), Some(line))) => self.on_member_line(member, line),
+            Some((Origin::Member(member), None)) => self.on_member_exit(member)?,
+            Some((Origin::Worker(_), _)) | None => None,
         };
         if own.is_none() {
-            self.tell_readers();
-            self.play()?;
+            self.print_assignment();
+            self.run_due_steps()?;
         }
         Ok(own)
     }
 
-    /// Handles a line of the node's log. It may come from an incarnation that has been killed.
-    fn hear_node(&mut self, life: u32, line: Option<&str>) -> Result<Option<String>> {
+    /// Handles a line of the node's log, or with `None` its exit. `life` counts the node's starts, so that the output
+    /// of a killed process is ignored.
+    fn on_node_line(&mut self, life: u32, line: Option<&str>) -> Result<Option<String>> {
         match line {
-            _ if life != self.lives => {}
+            _ if life != self.node_starts => {}
             None => return failed("The node exited unexpectedly."),
             Some(line) if line.contains(" serving ") => {
                 if let Some(killed) = self.node_killed.take() {
                     self.silent_since = Some(killed);
                     let after = (self.start.elapsed() - killed).as_secs_f64();
-                    self.tell(format_args!("the node restarted with its data after {after:.2} s"));
+                    self.print_progress(format_args!("the node restarted with its data after {after:.2} s"));
                 }
             }
             Some(line) if line.contains(" ERROR ") || line.starts_with("ottla: ") => {
@@ -293,116 +300,120 @@ impl<'a> Cast<'a> {
         Ok(None)
     }
 
-    fn hear_member(&mut self, member: u32, line: String) -> Option<String> {
+    /// Applies a line of a member to the view of the group. Returns the line if it is specific to the demo.
+    fn on_member_line(&mut self, member: u32, line: String) -> Option<String> {
         let now = self.start.elapsed();
         let (word, rest) = line.split_once(' ').unwrap_or((&line, ""));
         let places = rest.split_ascii_whitespace().filter_map(|place| {
             let (partition, next) = place.split_once('@').unwrap_or((place, "0"));
             Some((partition.parse().ok()?, next.parse().ok()?))
         });
-        // Output of a killed member may still arrive, but it owns no partitions.
+        // Output of a killed member may still arrive, but that member must not get partitions again.
         let alive = self.members.contains_key(&member) || self.leaving.contains_key(&member);
-        let before = self.board.records();
+        let before = self.view.records();
+
         match word {
-            "late" => self.late.add_all(rest),
-            "read" => places.for_each(|(partition, next)| self.board.read(member, partition, next, now)),
+            "late" => self.latencies.add_all(rest),
+            "read" => places.for_each(|(partition, next)| self.view.read(member, partition, next, now)),
             "has" if alive => {
-                places.for_each(|(partition, next)| self.board.has(member, partition, next, now));
+                places.for_each(|(partition, next)| self.view.has(member, partition, next, now));
                 self.changed = true;
             }
             "gone" => {
-                places.for_each(|(partition, _)| self.board.gone(member, partition, now));
+                places.for_each(|(partition, _)| self.view.gone(member, partition, now));
                 self.changed = true;
             }
             "has" => {}
             _ => return Some(line),
         }
-        if self.board.records() > before {
-            self.last_news = Instant::now();
-            self.bar.set_position(self.board.records());
+
+        if self.view.records() > before {
+            self.last_progress = Instant::now();
+            self.bar.set_position(self.view.records());
             if let Some(killed) = self.silent_since.take() {
                 let after = (now - killed).as_secs_f64();
-                self.tell(format_args!("the group resumed consuming after {after:.2} s"));
+                self.print_progress(format_args!("the group resumed consuming after {after:.2} s"));
             }
         }
         None
     }
 
-    fn hear_farewell(&mut self, member: u32) -> Result<Option<String>> {
+    fn on_member_exit(&mut self, member: u32) -> Result<Option<String>> {
         if self.members.contains_key(&member) {
             return failed(format!("Member {member} exited unexpectedly."));
         }
         if self.leaving.remove(&member).is_some() {
-            self.board.dead(member, self.start.elapsed());
+            self.view.dead(member, self.start.elapsed());
             self.changed = true;
         }
         Ok(None)
     }
 
     /// Prints the assignment once it is stable.
-    fn tell_readers(&mut self) {
+    fn print_assignment(&mut self) {
         let members = self.members.len();
-        if !self.changed || !self.board.is_settled(members) {
+        if !self.changed || !self.view.is_settled(members) {
             return;
         }
         self.changed = false;
-        self.last_news = Instant::now();
-        let (readers, gap) = (self.board.readers(), self.board.take_gap().as_secs_f64());
+        self.last_progress = Instant::now();
+        let (readers, gap) = (self.view.readers(), self.view.take_gap().as_secs_f64());
         let after = if gap < 0.01 { String::new() } else { format!("; unavailable for up to {gap:.2} s") };
         let partitions = self.setup.partitions;
-        self.tell(format_args!("{members} members read {partitions} partitions: {readers}{after}"));
+        self.print_progress(format_args!("{members} members read {partitions} partitions: {readers}{after}"));
     }
 
-    /// Runs every step that is due. After the last record, no member output would trigger the next one.
-    fn play(&mut self) -> Result<()> {
-        while let Some(((hundredths, scene), rest)) = self.setup.script.split_first() {
-            let due = self.board.records() * 100 >= self.setup.records * hundredths;
-            if !due || self.node_killed.is_some() || !self.board.is_settled(self.members.len()) {
+    /// Runs every step that is due, and not only the first: after the last record, no member output would trigger the
+    /// next step.
+    fn run_due_steps(&mut self) -> Result<()> {
+        while let Some(((percent, step), rest)) = self.setup.script.split_first() {
+            let due = self.view.records() * 100 >= self.setup.records * percent;
+            if !due || self.node_killed.is_some() || !self.view.is_settled(self.members.len()) {
                 break;
             }
             self.setup.script = rest;
-            self.late_before.get_or_insert_with(|| self.late.clone());
-            self.play_scene(scene)?;
+            self.undisturbed_latencies.get_or_insert_with(|| self.latencies.clone());
+            self.run_step(step)?;
         }
         Ok(())
     }
 
-    fn play_scene(&mut self, scene: &Scene) -> Result<()> {
-        match scene {
-            Scene::Join(members) => {
-                self.tell(format_args!("{members} more join"));
-                (0..*members).try_for_each(|_| self.enter())
+    fn run_step(&mut self, step: &Step) -> Result<()> {
+        match step {
+            Step::Join(members) => {
+                self.print_progress(format_args!("{members} more join"));
+                (0..*members).try_for_each(|_| self.start_member())
             }
-            Scene::LeaveAllBut(members) => {
+            Step::LeaveAllBut(members) => {
                 let stay = self.members.keys().nth(*members).copied().unwrap_or(u32::MAX);
                 let mut leaving = self.members.split_off(&stay);
-                leaving.values_mut().for_each(Process::dismiss);
-                self.tell(format_args!("{} leave", leaving.len()));
+                leaving.values_mut().for_each(Process::close_input);
+                self.print_progress(format_args!("{} leave", leaving.len()));
                 self.leaving.append(&mut leaving);
                 Ok(())
             }
-            Scene::KillMember => {
+            Step::KillMember => {
                 self.kill_member();
                 Ok(())
             }
-            Scene::KillNode if self.node.is_some() => {
-                self.tell(format_args!("kill -9: the node"));
+            Step::KillNode if self.node.is_some() => {
+                self.print_progress(format_args!("kill -9: the node"));
                 self.killed.push("the node".to_owned());
                 self.node_killed = Some(self.start.elapsed());
                 self.node = None;
                 self.start_node()
             }
-            Scene::KillNode if self.cluster.is_some() => {
+            Step::KillNode if self.cluster.is_some() => {
                 let Some((nodes, id)) = &mut self.cluster else { return Ok(()) };
                 nodes.kill_and_restart(*id)?;
                 let killed = format!("node {id}, a leader");
-                self.tell(format_args!("kill -9: {killed}"));
+                self.print_progress(format_args!("kill -9: {killed}"));
                 self.killed.push(killed);
                 self.silent_since = Some(self.start.elapsed());
                 Ok(())
             }
-            Scene::KillNode => {
-                self.tell(format_args!("external cluster: no node is killed"));
+            Step::KillNode => {
+                self.print_progress(format_args!("external cluster: no node is killed"));
                 Ok(())
             }
         }
@@ -412,23 +423,23 @@ impl<'a> Cast<'a> {
     fn kill_member(&mut self) {
         let partitions = self.setup.partitions.unsigned_abs() as usize;
         let partition = self.setup.common.seed as usize % partitions.max(1);
-        let Some(member) = self.board.reader(partition) else { return };
+        let Some(member) = self.view.reader(partition) else { return };
         self.members.remove(&member);
-        let had = self.board.dead(member, self.start.elapsed());
+        let had = self.view.dead(member, self.start.elapsed());
         let had: Vec<String> = had.iter().map(ToString::to_string).collect();
-        self.tell(format_args!("kill -9: member {member}, owner of partitions {}", had.join(" ")));
+        self.print_progress(format_args!("kill -9: member {member}, owner of partitions {}", had.join(" ")));
         self.killed.push(format!("member {member}"));
         self.changed = true;
     }
 
     /// Sends a query to the member that serves the partition. Returns false if there is none.
     pub(super) fn ask(&mut self, partition: usize, question: &str) -> bool {
-        let reader = self.board.reader(partition).and_then(|reader| self.members.get_mut(&reader));
-        reader.map(|member| member.tell(question)).is_some()
+        let reader = self.view.reader(partition).and_then(|reader| self.members.get_mut(&reader));
+        reader.map(|member| member.send_line(question)).is_some()
     }
 
     /// Prints a progress line, unless `--quiet` is set.
-    pub(super) fn tell(&mut self, text: Arguments<'_>) {
+    pub(super) fn print_progress(&mut self, text: Arguments<'_>) {
         if !self.setup.common.quiet {
             let time = self.start.elapsed().as_secs_f64();
             self.bar.suspend(|| self.console.line(format_args!("{time:6.2} s  {text}")));
@@ -436,7 +447,7 @@ impl<'a> Cast<'a> {
         }
     }
 
-    /// A line of the summary.
+    /// Prints a line of the summary.
     pub(super) fn line(&mut self, text: Arguments<'_>) {
         self.console.line(text);
     }
@@ -457,15 +468,17 @@ impl<'a> Cast<'a> {
             "{records} {noun} in {sent_in:.1} s, {:.0} per second.",
             records as f64 / sent_in
         ));
-        if let Some(before) = &self.late_before {
+
+        if let Some(before) = &self.undisturbed_latencies {
             self.console.line(format_args!("{way}, undisturbed: {}.", before.summary()));
         }
-        let late = self.late.summary();
-        self.line(format_args!("{way}, overall: {late}."));
-        let (killed, gap) = (self.killed.join(" and "), self.board.longest_gap().as_secs_f64());
+        let latencies = self.latencies.summary();
+        self.line(format_args!("{way}, overall: {latencies}."));
+        let (killed, gap) = (self.killed.join(" and "), self.view.longest_gap().as_secs_f64());
         self.line(format_args!(
             "Killed: {killed}. No partition was without a consumer for longer than {gap:.2} s."
         ));
+
         let stored = self.stored().await?;
         if stored != records {
             self.wrong(format_args!("the topic holds {stored} {noun} instead of {records}."));
@@ -491,11 +504,13 @@ impl<'a> Cast<'a> {
         if self.node.is_some() || self.cluster.is_some() {
             return Ok(());
         }
-        self.members.values_mut().for_each(Process::dismiss);
+
+        self.members.values_mut().for_each(Process::close_input);
         self.leaving.append(&mut self.members);
         while !self.leaving.is_empty() {
-            self.heard().await?;
+            self.next_event().await?;
         }
+
         let admin = Admin::connect(ClientOptions::new(&self.server)).await?;
         admin
             .delete_consumer_groups(&[self.topic.as_str()])

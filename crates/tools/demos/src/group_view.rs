@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// All partitions of the topic. Times are relative to the demo's start.
 #[derive(Debug)]
-pub(super) struct Board {
+pub(super) struct GroupView {
     partitions: Vec<Partition>,
     /// The longest unavailability that has ended since the last `take_gap`.
     gap: Duration,
@@ -36,7 +36,7 @@ impl Partition {
     }
 }
 
-impl Board {
+impl GroupView {
     pub(super) fn new(partitions: usize) -> Self {
         Self {
             partitions: vec![Partition::default(); partitions],
@@ -47,18 +47,18 @@ impl Board {
 
     /// Records that `partition` was assigned to `member`, which starts at offset `next`.
     pub(super) fn has(&mut self, member: u32, partition: usize, next: u64, now: Duration) {
-        let Some(one) = self.partitions.get_mut(partition) else { return };
-        (one.reader, one.next) = (Some(member), next);
+        let Some(state) = self.partitions.get_mut(partition) else { return };
+        (state.reader, state.next) = (Some(member), next);
         self.settle(partition, now);
     }
 
     /// Records that `partition` was revoked from `member`.
     pub(super) fn gone(&mut self, member: u32, partition: usize, now: Duration) {
-        let Some(one) = self.partitions.get_mut(partition) else { return };
-        if one.reader == Some(member) {
-            one.reader = None;
-            if one.reached > 0 {
-                one.idle_since.get_or_insert(now);
+        let Some(state) = self.partitions.get_mut(partition) else { return };
+        if state.reader == Some(member) {
+            state.reader = None;
+            if state.reached > 0 {
+                state.idle_since.get_or_insert(now);
             }
         }
     }
@@ -76,18 +76,18 @@ impl Board {
 
     /// Records that the member's position has advanced to `next`.
     pub(super) fn read(&mut self, member: u32, partition: usize, next: u64, now: Duration) {
-        let Some(one) = self.partitions.get_mut(partition) else { return };
-        if one.reader == Some(member) {
-            one.next = next;
+        let Some(state) = self.partitions.get_mut(partition) else { return };
+        if state.reader == Some(member) {
+            state.next = next;
             self.settle(partition, now);
         }
     }
 
     fn settle(&mut self, partition: usize, now: Duration) {
-        let one = &mut self.partitions[partition];
-        if one.is_served() {
-            one.reached = one.next;
-            let gap = one.idle_since.take().map_or(Duration::ZERO, |since| now.saturating_sub(since));
+        let state = &mut self.partitions[partition];
+        if state.is_served() {
+            state.reached = state.next;
+            let gap = state.idle_since.take().map_or(Duration::ZERO, |since| now.saturating_sub(since));
             self.gap = self.gap.max(gap);
             self.longest_gap = self.longest_gap.max(gap);
         }
@@ -95,23 +95,24 @@ impl Board {
 
     /// Returns the member that serves the partition.
     pub(super) fn reader(&self, partition: usize) -> Option<u32> {
-        self.partitions.get(partition).filter(|one| one.is_served())?.reader
+        self.partitions.get(partition).filter(|state| state.is_served())?.reader
     }
 
     /// Returns the number of distinct records consumed.
     pub(super) fn records(&self) -> u64 {
-        self.partitions.iter().map(|one| one.reached).sum()
+        self.partitions.iter().map(|partition| partition.reached).sum()
     }
 
     /// Whether all partitions are served, by exactly `members` members.
     pub(super) fn is_settled(&self, members: usize) -> bool {
-        let readers: BTreeSet<_> = self.partitions.iter().filter_map(|one| one.reader).collect();
+        let readers: BTreeSet<_> = self.partitions.iter().filter_map(|partition| partition.reader).collect();
         readers.len() == members && self.partitions.iter().all(Partition::is_served)
     }
 
     /// Formats the owner of each partition in order: `1 1 2 2`.
     pub(super) fn readers(&self) -> String {
-        let reader = |one: &Partition| one.reader.map_or("-".to_owned(), |reader| reader.to_string());
+        let reader =
+            |partition: &Partition| partition.reader.map_or("-".to_owned(), |reader| reader.to_string());
         self.partitions.iter().map(reader).collect::<Vec<_>>().join(" ")
     }
 
@@ -136,31 +137,31 @@ mod tests {
 
     #[test]
     fn a_partition_is_served_again_when_its_new_reader_has_caught_up() {
-        let mut board = Board::new(2);
-        board.has(1, 0, 0, s(1));
-        board.has(2, 1, 0, s(1));
-        assert!(board.is_settled(2) && !board.is_settled(3));
-        assert_eq!(board.take_gap(), s(0), "the first assignment ends no gap");
-        board.read(1, 0, 50, s(2));
-        board.read(2, 1, 5, s(2));
-        assert_eq!(board.dead(1, s(3)), [0]);
-        assert_eq!((board.reader(0), board.records(), board.readers().as_str()), (None, 55, "- 2"));
-        board.read(1, 0, 60, s(4));
-        assert_eq!(board.records(), 55, "nobody listens to the dead");
-        board.has(2, 0, 0, s(5));
-        board.read(2, 0, 49, s(6));
-        assert_eq!((board.reader(0), board.records()), (None, 55));
-        board.read(2, 0, 50, s(7));
-        assert_eq!((board.reader(0), board.take_gap(), board.longest_gap()), (Some(2), s(4), s(4)));
-        assert_eq!(board.take_gap(), s(0));
+        let mut view = GroupView::new(2);
+        view.has(1, 0, 0, s(1));
+        view.has(2, 1, 0, s(1));
+        assert!(view.is_settled(2) && !view.is_settled(3));
+        assert_eq!(view.take_gap(), s(0), "the first assignment ends no gap");
+        view.read(1, 0, 50, s(2));
+        view.read(2, 1, 5, s(2));
+        assert_eq!(view.dead(1, s(3)), [0]);
+        assert_eq!((view.reader(0), view.records(), view.readers().as_str()), (None, 55, "- 2"));
+        view.read(1, 0, 60, s(4));
+        assert_eq!(view.records(), 55, "nobody listens to the dead");
+        view.has(2, 0, 0, s(5));
+        view.read(2, 0, 49, s(6));
+        assert_eq!((view.reader(0), view.records()), (None, 55));
+        view.read(2, 0, 50, s(7));
+        assert_eq!((view.reader(0), view.take_gap(), view.longest_gap()), (Some(2), s(4), s(4)));
+        assert_eq!(view.take_gap(), s(0));
     }
 
     #[test]
     fn a_late_farewell_takes_nothing_away() {
-        let mut board = Board::new(1);
-        board.has(1, 0, 0, s(1));
-        board.has(2, 0, 0, s(2));
-        board.gone(1, 0, s(3));
-        assert_eq!(board.reader(0), Some(2));
+        let mut view = GroupView::new(1);
+        view.has(1, 0, 0, s(1));
+        view.has(2, 0, 0, s(2));
+        view.gone(1, 0, s(3));
+        assert_eq!(view.reader(0), Some(2));
     }
 }

@@ -10,7 +10,8 @@ use terminal::runtime::told_to_end;
 
 use crate::StartCluster;
 
-/// Starts a console for these bootstrap servers and this URL of Kafka Connect. It runs until the result is dropped.
+/// Starts a web console for these bootstrap servers and this URL of Kafka Connect. The console runs until the result
+/// is dropped.
 pub type StartConsole = fn(&str, Option<&str>) -> std::result::Result<Box<dyn Any>, String>;
 
 #[derive(Clone, Debug)]
@@ -18,6 +19,7 @@ pub(crate) struct Host {
     pub(crate) start_cluster: StartCluster,
     /// Present with `--keep`.
     pub(crate) start_console: Option<StartConsole>,
+    /// Whether the demo has finished and waits for Ctrl-C, because of `--keep`.
     pub(crate) is_holding: Rc<Cell<bool>>,
 }
 

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 use client::Record;
 
-use super::group_processes::{Cast, Scene, Setup};
+use super::group_processes::{GroupRun, Setup, Step};
 use super::latencies::now_us;
 use super::member::Work;
 use super::numbers::{self, mix};
@@ -40,8 +40,8 @@ pub(super) const FLAGS: Flags = Flags::of(&[
 
 const PARTITIONS: i32 = 12;
 
-const SCRIPT: &[(u64, Scene)] =
-    &[(10, Scene::Join(4)), (25, Scene::KillMember), (55, Scene::KillNode), (70, Scene::LeaveAllBut(3))];
+const SCRIPT: &[(u64, Step)] =
+    &[(10, Step::Join(4)), (25, Step::KillMember), (55, Step::KillNode), (70, Step::LeaveAllBut(3))];
 
 /// An invoice, encoded in a record as `{"counter":2,"number":3,"cents":1999,"sent_us":5}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ struct Invoice {
     /// Counted from 0 at each counter.
     number: u32,
     cents: u32,
-    /// When it was sent, in microseconds since the epoch.
+    /// When the invoice was sent, in microseconds since the epoch.
     sent_us: u64,
 }
 
@@ -74,79 +74,91 @@ fn cents(seed: u64, counter: u32, number: u32) -> u32 {
     99 + (mix(seed, u64::from(counter) << 32 | u64::from(number), 5) % 12_000) as u32
 }
 
-/// Creates a member's handler. Its argument is the path of the database.
-pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
-    match told {
+/// Creates a member's handler. The only argument is the path of the database.
+pub(super) fn work(member_arguments: &[String]) -> Result<Box<dyn Work>> {
+    match member_arguments {
         [database] => Ok(Box::new(Clerk::new(Store::open(database.as_ref())?))),
         _ => failed("members can be started only by their demo"),
     }
 }
 
-pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let common = Common::read(arguments, host, 10_000)?;
     let (seed, counters) = (common.seed, count(arguments, "counters", 2000)?);
-    let each = count(arguments, "invoices", 50)?;
+    let per_counter = count(arguments, "invoices", 50)?;
+
     let directory = super::directory()?;
     let kept = arguments.get("database").map(PathBuf::from);
     let database = kept.clone().unwrap_or_else(|| directory.path().join("invoices.db"));
     let store = Store::create(&database, PARTITIONS)?;
+
     let setup = Setup {
         demo: "invoices",
         common,
         members: 4,
         partitions: PARTITIONS,
         topic_configs: &[],
-        records: u64::from(counters) * u64::from(each),
+        records: u64::from(counters) * u64::from(per_counter),
         noun: "invoices",
         script: SCRIPT,
-        told: vec![database.to_string_lossy().into_owned()],
+        member_arguments: vec![database.to_string_lossy().into_owned()],
         directory,
     };
-    let mut cast = Cast::assemble(setup, console).await?;
-    cast.deliver(move |topic, index| {
+    let mut run = GroupRun::launch(setup, console).await?;
+
+    run.deliver(move |topic, index| {
         let all = u64::from(counters);
         let (counter, number) = ((index % all) as u32, (index / all) as u32);
         let invoice = Invoice { counter, number, cents: cents(seed, counter, number), sent_us: now_us() };
         Record::new(topic).key(counter.to_string()).value(invoice.to_json())
     });
+
+    // A member's only demo-specific line reports an unreadable record.
     let mut unreadable = 0;
-    while !cast.is_over() {
-        unreadable += u64::from(cast.heard().await?.is_some());
+    while !run.is_over() {
+        unreadable += u64::from(run.next_event().await?.is_some());
     }
-    let complete = cast.summarise("Latency from counter to database").await?;
-    let right = judge(&store, seed, (counters, each), &mut cast)? && complete && unreadable == 0;
+
+    let complete = run.summarise("Latency from counter to database").await?;
+    let right = verify(&store, seed, (counters, per_counter), &mut run)? && complete && unreadable == 0;
     if let Some(kept) = kept {
-        cast.line(format_args!("They are in {}.", kept.display()));
+        run.line(format_args!("They are in {}.", kept.display()));
     }
-    cast.finish().await?;
+    run.finish().await?;
     Ok(right)
 }
 
 /// Compares each row with the invoice computed from the seed.
-fn judge(store: &Store, seed: u64, (counters, each): (u32, u32), cast: &mut Cast<'_>) -> Result<bool> {
-    let mut times = vec![0_u32; counters as usize * each as usize];
-    let (mut strange, mut sum) = (0_u64, 0_u64);
+fn verify(
+    store: &Store,
+    seed: u64,
+    (counters, per_counter): (u32, u32),
+    run: &mut GroupRun<'_>,
+) -> Result<bool> {
+    let mut times = vec![0_u32; counters as usize * per_counter as usize];
+    let (mut unexpected, mut sum) = (0_u64, 0_u64);
     store.each_invoice(|counter, number, stored| {
         sum += u64::from(stored);
-        if counter < counters && number < each && stored == cents(seed, counter, number) {
-            times[counter as usize * each as usize + number as usize] += 1;
+        if counter < counters && number < per_counter && stored == cents(seed, counter, number) {
+            times[counter as usize * per_counter as usize + number as usize] += 1;
         } else {
-            strange += 1;
+            unexpected += 1;
         }
     })?;
+
     let missing = times.iter().filter(|times| **times == 0).count();
     let repeated = times.iter().filter(|times| **times > 1).count();
-    let right = (missing, repeated, strange) == (0, 0, 0);
+    let right = (missing, repeated, unexpected) == (0, 0, 0);
     if right {
-        cast.line(format_args!(
+        run.line(format_args!(
             "{} invoices of {counters} counters are in the database, each exactly once: {}.{:02} in total.",
             times.len(),
             sum / 100,
             sum % 100
         ));
     } else {
-        cast.wrong(format_args!(
-            "of {} invoices {missing} are missing, {repeated} are duplicated, {strange} are unexpected.",
+        run.wrong(format_args!(
+            "of {} invoices {missing} are missing, {repeated} are duplicated, {unexpected} are unexpected.",
             times.len()
         ));
     }

@@ -20,7 +20,7 @@ use terminal::progress;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::delivery::deliver;
-use super::process::{Process, Said, Who};
+use super::process::{Origin, OutputLine, Process};
 use super::{Common, LocalCluster, MEMBER, QUIET, SEED, count};
 use ledger::{Job, Ledger};
 pub(super) use worker::run as work;
@@ -40,6 +40,7 @@ const TOPIC: &str = "jobs";
 const DEAD_LETTERS: &str = "dlq.jobs";
 const GROUP: &str = "workers";
 
+/// One kill in this many hits the partition's leader; the others hit a worker.
 const LEADER_EVERY: u64 = 4;
 /// The demo fails after this time without progress.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -62,15 +63,15 @@ struct Workers {
     server: String,
     running: BTreeMap<u32, Process>,
     started: u32,
-    speaker: UnboundedSender<Said>,
-    lines: UnboundedReceiver<Said>,
+    line_sender: UnboundedSender<OutputLine>,
+    lines: UnboundedReceiver<OutputLine>,
 }
 
 impl Workers {
     fn start(&mut self) -> Result<()> {
         self.started += 1;
         let process =
-            Process::start(Who::Member(self.started), &[MEMBER, "jobs", &self.server], &self.speaker)?;
+            Process::start(Origin::Member(self.started), &[MEMBER, "jobs", &self.server], &self.line_sender)?;
         self.running.insert(self.started, process);
         Ok(())
     }
@@ -84,8 +85,8 @@ impl Workers {
     fn report_to(&mut self, ledger: &mut Ledger) -> Result<()> {
         while let Ok(said) = self.lines.try_recv() {
             match said {
-                (Who::Member(number), Some(line)) => ledger.report(number, &line),
-                (Who::Member(number), None) if self.running.contains_key(&number) => {
+                (Origin::Member(number), Some(line)) => ledger.report(number, &line),
+                (Origin::Member(number), None) if self.running.contains_key(&number) => {
                     return failed(format!("Worker {number} exited unexpectedly."));
                 }
                 _ => {}
@@ -95,19 +96,23 @@ impl Workers {
     }
 }
 
-pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let common = Common::read(&arguments.or("nodes", "3"), host, 1000)?;
-    let (total, size) = (u64::from(count(arguments, "jobs", 10_000)?), count(arguments, "workers", 20)?);
-    let (seed, kills) = (common.seed, u64::from(arguments.parsed::<u32>("kills")?.unwrap_or(12)));
+    let total = u64::from(count(arguments, "jobs", 10_000)?);
+    let size = count(arguments, "workers", 20)?;
+    let kills = u64::from(arguments.parsed::<u32>("kills")?.unwrap_or(12));
+    let seed = common.seed;
+
     let directory = super::directory()?;
     let port = super::ports::first_port(common.nodes)?;
     let mut nodes = (common.host.start_cluster)(directory.path(), common.nodes, port, NODE_SETTINGS).await?;
     let server = nodes.bootstrap_servers();
     let admin = create_queue(&server).await?;
     let watch = common.host.watch(&server, None)?;
-    let (speaker, lines) = unbounded_channel();
+
+    let (line_sender, lines) = unbounded_channel();
     let mut workers =
-        Workers { server: server.clone(), running: BTreeMap::new(), started: 0, speaker, lines };
+        Workers { server: server.clone(), running: BTreeMap::new(), started: 0, line_sender, lines };
     (0..size).try_for_each(|_| workers.start())?;
     let mut dead_letters =
         Consumer::builder(&server).auto_offset_reset(AutoOffsetReset::Earliest).build().await?;
@@ -117,6 +122,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     let sending = tokio::spawn(deliver(server, total, common.rate, job));
     let (mut ledger, bar, start) = (Ledger::new(seed, total), progress::bar(total, "jobs"), Instant::now());
     let (mut killed, mut last_progress) = (0, start);
+
     while killed < kills || ledger.finished() < total || !is_drained(&admin).await {
         let before = ledger.finished();
         for letter in dead_letters.poll(Duration::from_millis(20)).await? {
@@ -131,6 +137,8 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
                 "WRONG: the queue is stuck with {before} of {total} jobs done or dead-lettered."
             ));
         }
+
+        // The kills are spread evenly over the finished jobs.
         if killed < kills && ledger.finished() * (kills + 1) >= (killed + 1) * total {
             killed += 1;
             let victim = match killed % LEADER_EVERY {
@@ -144,6 +152,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
             }
         }
     }
+
     bar.finish_and_clear();
     sending.await.map_err(|error| Failure::Error(error.to_string()))??;
     let (seconds, leaders) = (start.elapsed().as_secs_f64(), kills / LEADER_EVERY);

@@ -7,8 +7,11 @@
 //!    └──┼────────────────────────────┴──────────────────┘  │
 //!       └────────── lines: progress, results, responses ──┘
 //! ```
-//! Invariant: the exit code is 0 only if the results match those computed from the seed and every scripted
-//! kill took place.
+//! Invariant: the exit code is 0 only if the results match those computed from the seed and every scripted kill took
+//! place.
+//!
+//! Read `meters` first, the simplest demo. The demos of consumer groups share `group_processes` (the driver's side)
+//! and `member`, and those of Connect share `connect_cluster`. `process` starts and kills child processes.
 
 mod cluster;
 mod connect_cluster;
@@ -57,7 +60,7 @@ struct Demo {
     about: &'static str,
     flags: Flags,
     /// The driver. Returns whether the results were correct.
-    play: for<'a> fn(&'a Arguments, Host, &'a mut Console) -> Pending<'a, bool>,
+    drive: for<'a> fn(&'a Arguments, Host, &'a mut Console) -> Pending<'a, bool>,
     /// A process that the driver starts, with these arguments.
     member: fn(&[String]) -> Result<()>,
 }
@@ -70,63 +73,63 @@ const DEMOS: [Demo; 9] = [
         name: "meters",
         about: "Smart meters send readings; houses that draw more than 2 kW get an SMS.",
         flags: meters::FLAGS,
-        play: |arguments, host, console| Box::pin(meters::play(arguments, host, console)),
+        drive: |arguments, host, console| Box::pin(meters::drive(arguments, host, console)),
         member: |arguments| member::run(meters::work, arguments),
     },
     Demo {
         name: "invoices",
         about: "Supermarket counters write invoices; each is stored in a database exactly once.",
         flags: invoices::FLAGS,
-        play: |arguments, host, console| Box::pin(invoices::play(arguments, host, console)),
+        drive: |arguments, host, console| Box::pin(invoices::drive(arguments, host, console)),
         member: |arguments| member::run(invoices::work, arguments),
     },
     Demo {
         name: "rides",
         about: "Drivers report their positions; queries return each driver's latest position.",
         flags: rides::FLAGS,
-        play: |arguments, host, console| Box::pin(rides::play(arguments, host, console)),
+        drive: |arguments, host, console| Box::pin(rides::drive(arguments, host, console)),
         member: |arguments| member::run(rides::work, arguments),
     },
     Demo {
         name: "orders",
         about: "Order commands become events, each exactly once, while clerks and nodes are killed.",
         flags: orders::FLAGS,
-        play: |arguments, host, console| Box::pin(orders::play(arguments, host, console)),
+        drive: |arguments, host, console| Box::pin(orders::drive(arguments, host, console)),
         member: orders::work,
     },
     Demo {
         name: "jobs",
         about: "20 workers share one partition; every job is done or dead-lettered, while processes are killed.",
         flags: jobs::FLAGS,
-        play: |arguments, host, console| Box::pin(jobs::play(arguments, host, console)),
+        drive: |arguments, host, console| Box::pin(jobs::drive(arguments, host, console)),
         member: jobs::work,
     },
     Demo {
         name: "spam",
         about: "Users post, like and log in; a stream application detects the bot accounts.",
         flags: spam::FLAGS,
-        play: |arguments, host, console| Box::pin(spam::play(arguments, host, console)),
+        drive: |arguments, host, console| Box::pin(spam::drive(arguments, host, console)),
         member: spam::member,
     },
     Demo {
         name: "pipeline",
         about: "Rows are copied between two databases through topics, while processes are killed.",
         flags: pipeline::FLAGS,
-        play: |arguments, host, console| Box::pin(pipeline::play(arguments, host, console)),
+        drive: |arguments, host, console| Box::pin(pipeline::drive(arguments, host, console)),
         member: |_| failed("this demo has no members"),
     },
     Demo {
         name: "logs",
         about: "Rotating log files are gathered into a data lake, while processes are killed.",
         flags: logs::FLAGS,
-        play: |arguments, host, console| Box::pin(logs::play(arguments, host, console)),
+        drive: |arguments, host, console| Box::pin(logs::drive(arguments, host, console)),
         member: |_| failed("this demo has no members"),
     },
     Demo {
         name: "metrics",
         about: "A Prometheus endpoint is scraped into a database, while processes are killed.",
         flags: metrics::FLAGS,
-        play: |arguments, host, console| Box::pin(metrics::play(arguments, host, console)),
+        drive: |arguments, host, console| Box::pin(metrics::drive(arguments, host, console)),
         member: |_| failed("this demo has no members"),
     },
 ];
@@ -182,7 +185,7 @@ fn directory() -> Result<tempfile::TempDir> {
 /// Runs `demo NAME …` and returns the exit code, which is 0 if the results were correct.
 pub fn run(arguments: &[String], start_cluster: StartCluster, start_console: StartConsole) -> u8 {
     let mut console = Console::standard();
-    let code = match carry_out(arguments, start_cluster, start_console, &mut console) {
+    let code = match run_demo(arguments, start_cluster, start_console, &mut console) {
         Ok(right) => u8::from(!right),
         Err(failure) => {
             console.flush();
@@ -196,26 +199,29 @@ pub fn run(arguments: &[String], start_cluster: StartCluster, start_console: Sta
     code
 }
 
-fn carry_out(
+fn run_demo(
     arguments: &[String],
     start_cluster: StartCluster,
     start_console: StartConsole,
     console: &mut Console,
 ) -> Result<bool> {
-    let Some((name, rest)) = arguments.split_first() else { return failed(which()) };
+    let Some((name, rest)) = arguments.split_first() else { return failed(list_demos()) };
     if name == MEMBER {
-        let Some((name, rest)) = rest.split_first() else { return failed(which()) };
+        let Some((name, rest)) = rest.split_first() else { return failed(list_demos()) };
         return (find(name)?.member)(rest).map(|()| true);
     }
     if name == "--help" || name == "-h" {
-        console.line(format_args!("Each demo checks its own result, and has its own --help. {}", which()));
+        console
+            .line(format_args!("Each demo checks its own result, and has its own --help. {}", list_demos()));
         return Ok(true);
     }
+
     let demo = find(name)?;
     let parsed = demo.flags.parse(demo.name, rest)?;
     if parsed.has("help") {
         return usage(format!("{}\n{}", demo.about, demo.flags.help()));
     }
+
     let host = Host {
         start_cluster,
         start_console: parsed.has("keep").then_some(start_console),
@@ -228,9 +234,10 @@ fn carry_out(
             told_to_end().await;
         }
     };
+
     block_on(async {
         tokio::select! {
-            played = (demo.play)(&parsed, host.clone(), console) => played,
+            played = (demo.drive)(&parsed, host.clone(), console) => played,
             // Dropping the demo's future stops its child processes and removes the temporary directory.
             () = interrupted => failed("Interrupted."),
         }
@@ -240,11 +247,11 @@ fn carry_out(
 fn find(name: &str) -> Result<&'static Demo> {
     match DEMOS.iter().find(|demo| demo.name == name) {
         Some(demo) => Ok(demo),
-        None => failed(format!("There is no demo {name}. {}", which())),
+        None => failed(format!("There is no demo {name}. {}", list_demos())),
     }
 }
 
-fn which() -> String {
+fn list_demos() -> String {
     let mut text = "There are:".to_owned();
     for (name, about) in DEMOS.iter().map(|demo| (demo.name, demo.about)).chain([SHOP]) {
         text.push_str(&format!("\n  ottla demo {name:<10}{about}"));

@@ -16,7 +16,7 @@ use terminal::console::Console;
 use terminal::failure::Result;
 use terminal::flags::{Arguments, Flags, value};
 
-use super::connect_cluster::{PATIENCE, Stage, cannot};
+use super::connect_cluster::{ConnectCluster, TIMEOUT, setup_error};
 use super::numbers::mix;
 use super::{KEEP, QUIET, SEED, count, directory};
 
@@ -29,9 +29,11 @@ pub(super) const FLAGS: Flags = Flags::of(&[
 ]);
 
 const APPS: [&str; 3] = ["billing", "search", "web"];
-/// The lines of one write, of one file and of one object.
+/// The lines of one write.
 const BATCH: u32 = 50;
+/// The lines after which a log file rotates.
 const FILE_LINES: u32 = 400;
+/// The lines of one object in the lake.
 const OBJECT_LINES: u32 = 500;
 
 /// An application's log.
@@ -47,6 +49,7 @@ impl Log {
         if self.lines > 0 && self.lines.is_multiple_of(FILE_LINES) {
             fs::rename(&path, folder.join(format!("{app}.log.{}", self.lines / FILE_LINES)))?;
         }
+
         for line in self.lines..self.lines + BATCH {
             let number = mix(seed, line.into(), app.len() as u64);
             let is_error = number.is_multiple_of(50);
@@ -68,6 +71,7 @@ fn read_lake(folder: &Path) -> std::result::Result<[Log; 3], String> {
         fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
     objects.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
     objects.sort();
+
     let (mut logs, mut next) = (<[Log; 3]>::default(), HashMap::new());
     for text in objects.iter().flat_map(fs::read_to_string).collect::<String>().lines() {
         let record: Json = serde_json::from_str(text).unwrap_or_default();
@@ -85,38 +89,40 @@ fn read_lake(folder: &Path) -> std::result::Result<[Log; 3], String> {
     Ok(logs)
 }
 
-pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
-    let (lines, rate) = (
-        count(arguments, "lines", 50_000)?.min(u32::MAX / 2).next_multiple_of(OBJECT_LINES),
-        count(arguments, "rate", 10_000)?,
-    );
+pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    let lines = count(arguments, "lines", 50_000)?.min(u32::MAX / 2).next_multiple_of(OBJECT_LINES);
+    let rate = count(arguments, "rate", 10_000)?;
     let (seed, folder) = (arguments.parsed("seed")?.unwrap_or(2000), directory()?);
     let (input, lake) = (folder.path().join("logs"), folder.path().join("lake"));
-    fs::create_dir(&input).map_err(cannot)?;
-    let mut stage =
-        Stage::set(folder.path(), arguments.has("quiet"), (lines, "lines"), true, console).await?;
-    let watch = host.watch(&stage.server, Some(stage.worker_address()))?;
+    fs::create_dir(&input).map_err(setup_error)?;
+
+    let mut cluster =
+        ConnectCluster::launch(folder.path(), arguments.has("quiet"), (lines, "lines"), true, console)
+            .await?;
+    let watch = host.watch(&cluster.server, Some(cluster.worker_address()))?;
     let source = json!({
         "connector.class": "FileSource", "file": input.join("*.log*"), "format": "json", "topic": "logs", "task.restart.delay.ms": "500",
         "topic.creation.default.partitions": "1", "topic.creation.default.replication.factor": "1",
     });
-    stage.connect("logs", source).await?;
+    cluster.connect("logs", source).await?;
     let sink = json!({"connector.class": "S3SinkConnector", "topics": "logs", "store.url": format!("file://{}", lake.display()), "flush.size": OBJECT_LINES, "task.restart.delay.ms": "500"});
-    stage.connect("lake", sink).await?;
-    stage.tell(format_args!("two workers gather the files in {}", input.display()));
+    cluster.connect("lake", sink).await?;
+    cluster.print_progress(format_args!("two workers gather the files in {}", input.display()));
 
-    let (mut logs, begin, objects) =
-        (<[Log; 3]>::default(), Instant::now(), lake.join("topics/logs/partition=0"));
+    let mut logs = <[Log; 3]>::default();
+    let begin = Instant::now();
+    let objects = lake.join("topics/logs/partition=0");
     for batch in 1..=lines / BATCH {
         let app = batch as usize % APPS.len();
-        logs[app].write(&input, APPS[app], seed).map_err(cannot)?;
-        // The kills must hit a running pipeline.
-        while batch * BATCH > OBJECT_LINES && !objects.exists() && begin.elapsed() < 2 * PATIENCE {
+        logs[app].write(&input, APPS[app], seed).map_err(setup_error)?;
+        // Wait for the first object, because the kills must hit a running pipeline.
+        while batch * BATCH > OBJECT_LINES && !objects.exists() && begin.elapsed() < 2 * TIMEOUT {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        stage.advance(batch * BATCH)?;
+        cluster.advance(batch * BATCH)?;
         tokio::time::sleep(Duration::from_secs_f64(f64::from(BATCH) / f64::from(rate))).await;
     }
+
     let (mut arrived, mut last_progress) = (0, Instant::now());
     let result = loop {
         let found = read_lake(&objects);
@@ -125,7 +131,10 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
             (arrived, last_progress) = (total, Instant::now());
         }
         let is_equal = |found: &[Log; 3]| {
-            found.iter().zip(&logs).all(|(one, other)| (one.lines, one.errors) == (other.lines, other.errors))
+            found
+                .iter()
+                .zip(&logs)
+                .all(|(stored, written)| (stored.lines, stored.errors) == (written.lines, written.errors))
         };
         match found {
             Ok(found) if is_equal(&found) => {
@@ -137,13 +146,14 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
                     errors.join(", ")
                 ));
             }
-            found if last_progress.elapsed() > 2 * PATIENCE => {
+            found if last_progress.elapsed() > 2 * TIMEOUT => {
                 break Err(found.err().unwrap_or_else(|| format!("the lake has {arrived} of {lines} lines")));
             }
             _ => tokio::time::sleep(Duration::from_millis(200)).await,
         }
     };
-    let is_right = stage.conclude(result);
-    watch.hold(stage.console).await;
+
+    let is_right = cluster.conclude(result);
+    watch.hold(cluster.console).await;
     Ok(is_right)
 }

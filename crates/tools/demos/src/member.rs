@@ -51,7 +51,7 @@ pub(super) trait Work: Send {
 #[derive(Default)]
 pub(super) struct Report {
     lines: String,
-    late: Latencies,
+    latencies: Latencies,
 }
 
 impl Report {
@@ -62,7 +62,7 @@ impl Report {
 
     /// Records the latency of a record that was sent at `sent_us`, in microseconds since the epoch.
     pub(super) fn done(&mut self, sent_us: u64) {
-        self.late.add(now_us().saturating_sub(sent_us));
+        self.latencies.add(now_us().saturating_sub(sent_us));
     }
 }
 
@@ -73,7 +73,7 @@ pub(super) const CLASSIC: &str = "classic";
 pub(super) const CONSUMER: &str = "consumer";
 
 /// The timeout for leaving the group: the node may have exited with the driver.
-const FAREWELL: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Shared = Arc<Mutex<Box<dyn Work>>>;
 
@@ -83,10 +83,10 @@ pub(super) fn run(work: fn(&[String]) -> Result<Box<dyn Work>>, arguments: &[Str
         return failed("members can be started only by their demo");
     };
     let work = Arc::new(Mutex::new(work(rest)?));
-    block_on(take_part(server, topic, protocol, work))
+    block_on(consume(server, topic, protocol, work))
 }
 
-async fn take_part(server: &str, topic: &str, protocol: &str, work: Shared) -> Result<()> {
+async fn consume(server: &str, topic: &str, protocol: &str, work: Shared) -> Result<()> {
     let mut options = Consumer::builder(server)
         .client_id("demo")
         .group_id(topic)
@@ -98,10 +98,12 @@ async fn take_part(server: &str, topic: &str, protocol: &str, work: Shared) -> R
         options.group.heartbeat_interval = Some(Duration::from_millis(500));
         options.group.assignors = Some(vec![Assignor::CooperativeSticky]);
     }
+
     let mut consumer = options.build().await?;
-    consumer.on_rebalance(Handover(work.clone()))?;
+    consumer.on_rebalance(WorkListener(work.clone()))?;
     consumer.subscribe([topic])?;
     let mut leave = answer_questions(work.clone());
+
     loop {
         let records = tokio::select! {
             records = consumer.poll(Duration::MAX) => records?,
@@ -109,20 +111,21 @@ async fn take_part(server: &str, topic: &str, protocol: &str, work: Shared) -> R
         };
         let mut report = Report::default();
         work.lock().take(&records, &mut report)?;
+
         let mut ends = BTreeMap::new();
         for record in &records {
             ends.insert(record.partition.0, record.offset.0 + 1);
         }
-        if !report.late.is_empty() {
-            let late = std::mem::take(&mut report.late);
-            report.line(format_args!("late {late}"));
+        if !report.latencies.is_empty() {
+            let latencies = std::mem::take(&mut report.latencies);
+            report.line(format_args!("late {latencies}"));
         }
         for (partition, end) in ends {
             report.line(format_args!("read {partition}@{end}"));
         }
-        say(&report.lines);
+        write_to_driver(&report.lines);
     }
-    consumer.close_with(Membership::Default, FAREWELL).await?;
+    consumer.close_with(Membership::Default, LEAVE_TIMEOUT).await?;
     Ok(())
 }
 
@@ -132,7 +135,7 @@ fn answer_questions(work: Shared) -> oneshot::Receiver<()> {
     std::thread::spawn(move || {
         for question in std::io::stdin().lock().lines().map_while(std::result::Result::ok) {
             let answer = work.lock().answer(&question);
-            say(&format!("{answer}\n"));
+            write_to_driver(&format!("{answer}\n"));
         }
         let _ = end.send(());
     });
@@ -140,16 +143,17 @@ fn answer_questions(work: Shared) -> oneshot::Receiver<()> {
 }
 
 /// Writes lines to the driver. Exits if the driver is gone.
-pub(super) fn say(lines: &str) {
+pub(super) fn write_to_driver(lines: &str) {
     let mut output = std::io::stdout().lock();
     if output.write_all(lines.as_bytes()).and_then(|()| output.flush()).is_err() {
         std::process::exit(1);
     }
 }
 
-struct Handover(Shared);
+/// Passes the changes of the assignment to the demo's [`Work`], and prints them for the driver.
+struct WorkListener(Shared);
 
-impl RebalanceListener for Handover {
+impl RebalanceListener for WorkListener {
     fn assigned<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
         Box::pin(async move {
             if partitions.is_empty() {
@@ -165,7 +169,7 @@ impl RebalanceListener for Handover {
                 consumer.seek(partition, Offset(next))?;
                 let _ = write!(line, " {index}@{next}");
             }
-            say(&(line + "\n"));
+            write_to_driver(&(line + "\n"));
             Ok(())
         })
     }
@@ -177,7 +181,7 @@ impl RebalanceListener for Handover {
                 self.0.lock().end(partition.partition.0);
                 let _ = write!(line, " {}", partition.partition);
             }
-            say(&(line + "\n"));
+            write_to_driver(&(line + "\n"));
             Ok(())
         })
     }

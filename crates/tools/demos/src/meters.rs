@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use client::Record;
 
-use super::group_processes::{Cast, Scene, Setup};
+use super::group_processes::{GroupRun, Setup, Step};
 use super::latencies::now_us;
 use super::member::Work;
 use super::{BOOTSTRAP, Common, NODES, QUIET, SEED, count, numbers};
@@ -39,21 +39,22 @@ pub(super) const FLAGS: Flags = Flags::of(&[
     value("limit-watts", "WATTS", "The load above which a house gets an SMS. (default: 2000)"),
 ]);
 
-const SCRIPT: &[(u64, Scene)] = &[(20, Scene::KillMember), (55, Scene::KillNode), (75, Scene::Join(1))];
+const SCRIPT: &[(u64, Step)] = &[(20, Step::KillMember), (55, Step::KillNode), (75, Step::Join(1))];
 
-/// Creates a member's handler. Its argument is the limit in watts.
-pub(super) fn work(told: &[String]) -> Result<Box<dyn Work>> {
-    match told.first().and_then(|limit| limit.parse().ok()) {
+/// Creates a member's handler. The only argument is the limit in watts.
+pub(super) fn work(member_arguments: &[String]) -> Result<Box<dyn Work>> {
+    match member_arguments.first().and_then(|limit| limit.parse().ok()) {
         Some(limit_watts) => Ok(Box::new(Reader::new(limit_watts))),
         None => failed("members can be started only by their demo"),
     }
 }
 
-pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let common = Common::read(arguments, host, 25_000)?;
     let population = Arc::new(Population::new(common.seed, count(arguments, "meters", 50_000)?));
     let rounds = count(arguments, "readings", 5)?;
     let limit_watts = arguments.parsed("limit-watts")?.unwrap_or(2000);
+
     let setup = Setup {
         demo: "meters",
         common,
@@ -63,28 +64,31 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
         records: u64::from(population.meters()) * u64::from(rounds),
         noun: "readings",
         script: SCRIPT,
-        told: vec![limit_watts.to_string()],
+        member_arguments: vec![limit_watts.to_string()],
         directory: super::directory()?,
     };
-    let mut cast = Cast::assemble(setup, console).await?;
+    let mut run = GroupRun::launch(setup, console).await?;
+
     let meters = population.clone();
-    cast.deliver(move |topic, index| {
+    run.deliver(move |topic, index| {
         let all = u64::from(meters.meters());
         let (meter, round) = ((index % all) as u32, (index / all) as u32);
         let watts = meters.watts(meter, round, rounds);
         let reading = Reading { meter, round, watts, sent_us: now_us() };
         Record::new(topic).key(meters.house_of(meter).to_string()).value(reading.to_json())
     });
+
     let mut found = Found::default();
-    while !cast.is_over() {
-        if let Some(alert) = cast.heard().await?.and_then(|line| found.take(&line)) {
-            cast.tell(format_args!("{}", sms(&alert, &population, limit_watts)));
+    while !run.is_over() {
+        if let Some(alert) = run.next_event().await?.and_then(|line| found.take(&line)) {
+            run.print_progress(format_args!("{}", sms(&alert, &population, limit_watts)));
         }
     }
-    let complete = cast.summarise("Latency from meter to consumer").await?;
+
+    let complete = run.summarise("Latency from meter to consumer").await?;
     let expected = population.expected(rounds, limit_watts);
-    let right = found.judge(&expected, &mut cast);
-    cast.finish().await?;
+    let right = found.verify(&expected, &mut run);
+    run.finish().await?;
     Ok(right && complete)
 }
 
@@ -116,7 +120,7 @@ impl Found {
     }
 
     /// Returns whether the alerts match `expected`.
-    fn judge(&self, expected: &[Alert], cast: &mut Cast<'_>) -> bool {
+    fn verify(&self, expected: &[Alert], run: &mut GroupRun<'_>) -> bool {
         let found: Vec<Alert> = self.alerts.values().copied().collect();
         let right = found == expected && self.disorder == 0;
         if right {
@@ -124,14 +128,14 @@ impl Found {
                 0 => String::new(),
                 repeated => format!(" ({repeated} were detected twice because of the kills, but sent once)"),
             };
-            cast.line(format_args!(
+            run.line(format_args!(
                 "Each meter's readings arrived in order, and none is missing. {} houses got an SMS, exactly as expected{repeated}.",
                 found.len()
             ));
         } else {
             let missing = expected.iter().filter(|alert| !found.contains(alert)).count();
             let wrong = found.iter().filter(|alert| !expected.contains(alert)).count();
-            cast.wrong(format_args!(
+            run.wrong(format_args!(
                 "{} alerts expected, {} found, {missing} missing or different, {wrong} unexpected; {} readings duplicated or out of order.",
                 expected.len(),
                 found.len(),

@@ -18,7 +18,7 @@ use terminal::console::Console;
 use terminal::failure::Result;
 use terminal::flags::{Arguments, Flags, value};
 
-use super::connect_cluster::{PATIENCE, Stage, cannot};
+use super::connect_cluster::{ConnectCluster, TIMEOUT, setup_error};
 use super::numbers::mix;
 use super::{KEEP, QUIET, SEED, count, directory};
 
@@ -37,10 +37,13 @@ fn loads(seed: u64, scrape: i64, hosts: u32) -> impl Iterator<Item = i64> + Clon
     (0..hosts).map(move |host| (mix(seed, scrape as u64, host.into()) % 100) as i64)
 }
 
-/// Each response has new values. Its timestamp is as many seconds as the number of the scrape.
+/// Serves the Prometheus endpoint. Each response has new values, and its timestamp in seconds is the number of the
+/// scrape.
 fn serve(listener: &TcpListener, scrapes: &AtomicU32, seed: u64, hosts: u32) {
     for mut socket in listener.incoming().flatten() {
         let _ = socket.set_read_timeout(Some(Duration::from_secs(10)));
+
+        // Reads the request up to the empty line after its headers.
         BufReader::new(&socket).lines().find(|line| !line.as_ref().is_ok_and(|line| !line.is_empty()));
         let scrape = scrapes.fetch_add(1, Ordering::Relaxed) + 1;
         let body: String = loads(seed, scrape.into(), hosts)
@@ -67,20 +70,23 @@ fn stored(file: &Path) -> rusqlite::Result<BTreeMap<i64, Rollup>> {
     Ok(rollups)
 }
 
-pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let (hosts, wanted) = (count(arguments, "hosts", 500)?, count(arguments, "scrapes", 40)?.max(4));
     let (seed, folder) = (arguments.parsed("seed")?.unwrap_or(2000), directory()?);
     let (file, served) = (folder.path().join("metrics.db"), Arc::new(AtomicU32::new(0)));
     rusqlite::Connection::open(&file)
         .and_then(|database| database.pragma_update(None, "journal_mode", "WAL"))
-        .map_err(cannot)?;
-    let listener = TcpListener::bind("127.0.0.1:0").map_err(cannot)?;
+        .map_err(setup_error)?;
+
+    let listener = TcpListener::bind("127.0.0.1:0").map_err(setup_error)?;
     let (url, scrapes) =
-        (format!("http://{}/metrics", listener.local_addr().map_err(cannot)?), served.clone());
+        (format!("http://{}/metrics", listener.local_addr().map_err(setup_error)?), served.clone());
     std::thread::spawn(move || serve(&listener, &scrapes, seed, hosts));
-    let mut stage =
-        Stage::set(folder.path(), arguments.has("quiet"), (wanted, "scrapes"), true, console).await?;
-    let watch = host.watch(&stage.server, Some(stage.worker_address()))?;
+
+    let mut cluster =
+        ConnectCluster::launch(folder.path(), arguments.has("quiet"), (wanted, "scrapes"), true, console)
+            .await?;
+    let watch = host.watch(&cluster.server, Some(cluster.worker_address()))?;
     let sink = json!({
         "connector.class": "JdbcSinkConnector", "connection.url": format!("jdbc:sqlite:{}", file.display()), "topics": "metrics", "auto.create": "true",
         "insert.mode": "upsert", "pk.mode": "kafka", "task.restart.delay.ms": "500",
@@ -89,33 +95,35 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
         "connector.class": "PrometheusSourceConnector", "urls": url, "scrape.interval.ms": "100", "task.restart.delay.ms": "500",
         "topic.creation.default.partitions": "1", "topic.creation.default.replication.factor": "1",
     });
-    stage.connect("scraper", source).await?;
-    stage.connect("database", sink).await?;
-    stage.tell(format_args!("two workers store the samples of {url}"));
+    cluster.connect("scraper", source).await?;
+    cluster.connect("database", sink).await?;
+    cluster.print_progress(format_args!("two workers store the samples of {url}"));
 
     // Only a scrape that was served after the last kill shows that the pipeline runs again.
-    let (mut rollups, mut done, mut after, mut last_progress) = (BTreeMap::new(), 0, 0, Instant::now());
-    while done < wanted && last_progress.elapsed() < 2 * PATIENCE {
+    let (mut rollups, mut done, mut last_counted, mut last_progress) =
+        (BTreeMap::new(), 0, 0, Instant::now());
+    while done < wanted && last_progress.elapsed() < 2 * TIMEOUT {
         tokio::time::sleep(Duration::from_millis(100)).await;
         rollups = stored(&file).unwrap_or(rollups);
-        if let Some((scrape, _)) = rollups.range(after + 1..).next() {
-            let kills = stage.killed.len();
-            (done, after, last_progress) = (done + 1, *scrape, Instant::now());
-            stage.advance(done)?;
-            if stage.killed.len() > kills {
-                after = served.load(Ordering::Relaxed).into();
+        if let Some((scrape, _)) = rollups.range(last_counted + 1..).next() {
+            let kills = cluster.killed.len();
+            (done, last_counted, last_progress) = (done + 1, *scrape, Instant::now());
+            cluster.advance(done)?;
+            if cluster.killed.len() > kills {
+                last_counted = served.load(Ordering::Relaxed).into();
             }
         }
     }
+
     let expected = |scrape: i64| {
         let loads = loads(seed, scrape, hosts);
         [hosts.into(), loads.clone().min().unwrap_or(0), loads.clone().max().unwrap_or(0), loads.sum()]
     };
-    let is_right = stage.conclude(match rollups.iter().find(|(scrape, rollup)| **rollup != expected(**scrape)) {
+    let is_right = cluster.conclude(match rollups.iter().find(|(scrape, rollup)| **rollup != expected(**scrape)) {
         Some((scrape, rollup)) => Err(format!("scrape {scrape} has the count, minimum, maximum and sum {rollup:?}, not {:?}", expected(*scrape))),
         None if done < wanted => Err(format!("only {done} of {wanted} scrapes arrived")),
         None => Ok(format!("The table has {} scrapes of {hosts} series, each whole and with the values that were served.", rollups.len())),
     });
-    watch.hold(stage.console).await;
+    watch.hold(cluster.console).await;
     Ok(is_right)
 }

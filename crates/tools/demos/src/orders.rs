@@ -20,7 +20,7 @@ use terminal::progress;
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::delivery::deliver;
-use super::process::{Process, Who};
+use super::process::{Origin, Process};
 use super::{Common, MEMBER, NODES, QUIET, SEED, count};
 pub(super) use clerk::run as work;
 use rules::{COMMANDS_PER_ORDER, Command, Orders};
@@ -39,7 +39,7 @@ const PARTITIONS: i32 = 6;
 const CLERKS: u32 = 3;
 /// One kill in this many hits a node; the others hit a clerk.
 const NODE_EVERY: u64 = 4;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Overrides of the nodes' default settings.
 const SETTINGS: &[(&str, &str)] = &[
@@ -52,7 +52,7 @@ const SETTINGS: &[(&str, &str)] = &[
 struct Clerks {
     processes: Vec<Process>,
     arguments: [String; 3],
-    speaker: tokio::sync::mpsc::UnboundedSender<super::process::Said>,
+    line_sender: tokio::sync::mpsc::UnboundedSender<super::process::OutputLine>,
 }
 
 impl Clerks {
@@ -60,9 +60,9 @@ impl Clerks {
         let [server, commands, events] = &self.arguments;
         let name = number.to_string();
         Process::start(
-            Who::Member(number),
+            Origin::Member(number),
             &[MEMBER, "orders", server, commands, events, &name],
-            &self.speaker,
+            &self.line_sender,
         )
     }
 
@@ -74,25 +74,28 @@ impl Clerks {
     }
 }
 
-pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let common = Common::read(arguments, host, 1500)?;
     let orders = u64::from(count(arguments, "orders", 10_000)?);
     let kills: u64 = arguments.parsed("kills")?.unwrap_or(20);
     let (seed, total) = (common.seed, orders * COMMANDS_PER_ORDER);
+
     let directory = super::directory()?;
     let port = super::ports::first_port(common.nodes)?;
     let mut nodes = (common.host.start_cluster)(directory.path(), common.nodes, port, SETTINGS).await?;
     let server = nodes.bootstrap_servers();
     let admin = client::Admin::connect(client::ClientOptions::new(&server)).await?;
     let watch = common.host.watch(&server, None)?;
+
     let copies = i16::try_from(common.nodes.min(3)).unwrap_or(3);
     let topic = |name: &str| NewTopic::new(name).partitions(PARTITIONS).replication_factor(copies);
     for made in admin.create_topics(&[topic("commands"), topic("events")], false).await? {
         made?;
     }
-    let (speaker, mut lines) = unbounded_channel();
+
+    let (line_sender, mut lines) = unbounded_channel();
     let arguments = [server.clone(), "commands".to_owned(), "events".to_owned()];
-    let mut clerks = Clerks { processes: Vec::new(), arguments, speaker };
+    let mut clerks = Clerks { processes: Vec::new(), arguments, line_sender };
     for number in 0..CLERKS {
         let clerk = clerks.start(number)?;
         clerks.processes.push(clerk);
@@ -105,24 +108,28 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     }));
     let bar = progress::bar(total, "commands");
     let mut reader = reader(&server).await?;
-    let (mut done, mut killed, mut last_news) = (0, 0, Instant::now());
+    let (mut done, mut killed, mut last_progress) = (0, 0, Instant::now());
+
     while done < total {
         let found = reader.poll(Duration::from_millis(50)).await?.len() as u64;
         done += found;
         bar.set_position(done);
         if found > 0 {
-            last_news = Instant::now();
-        } else if last_news.elapsed() > PATIENCE {
+            last_progress = Instant::now();
+        } else if last_progress.elapsed() > TIMEOUT {
             return failed(format!("{done} of {total} commands became events before progress stopped."));
         }
+
         while let Ok((who, line)) = lines.try_recv() {
             // A killed clerk has been replaced already; one that exited on an error is replaced here.
-            if let (Who::Member(number), Some(line)) = (who, line)
+            if let (Origin::Member(number), Some(line)) = (who, line)
                 && !common.quiet
             {
                 bar.suspend(|| console.line(format_args!("clerk {number}: {line}")));
             }
         }
+
+        // The kills are spread evenly over the processed commands.
         if killed < kills && done * (kills + 1) >= (killed + 1) * total {
             killed += 1;
             let who = match killed % NODE_EVERY {
@@ -144,6 +151,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
             }
         }
     }
+
     bar.finish_and_clear();
     sending.await.map_err(|error| Failure::Error(error.to_string()))??;
     let seconds = start.elapsed().as_secs_f64();

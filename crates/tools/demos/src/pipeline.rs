@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::connect_cluster::{PATIENCE, Stage, cannot};
+use super::connect_cluster::{ConnectCluster, TIMEOUT, setup_error};
 use super::{QUIET, SEED, count, directory};
 use table::{Arrived, Table};
 use terminal::console::Console;
@@ -34,18 +34,21 @@ pub(super) const FLAGS: Flags = Flags::of(&[
 /// Rows that the driver writes at once.
 const BATCH: u32 = 100;
 
-pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let (rows, rate) = (count(arguments, "rows", 20_000)?, count(arguments, "rate", 4000)?);
     let seed = arguments.parsed("seed")?.unwrap_or(2000);
     let temporary = directory()?;
     let folder = arguments.get("databases").map_or(temporary.path(), Path::new);
-    std::fs::create_dir_all(folder).map_err(cannot)?;
+    std::fs::create_dir_all(folder).map_err(setup_error)?;
     let (source, copy) = (folder.join("shop.db"), folder.join("copy.db"));
     let mut table = Table::create(&source, seed)?;
     Table::prepare(&copy)?;
-    let mut stage =
-        Stage::set(temporary.path(), arguments.has("quiet"), (rows, "rows"), false, console).await?;
-    let watch = host.watch(&stage.server, Some(stage.worker_address()))?;
+
+    let mut cluster =
+        ConnectCluster::launch(temporary.path(), arguments.has("quiet"), (rows, "rows"), false, console)
+            .await?;
+    let watch = host.watch(&cluster.server, Some(cluster.worker_address()))?;
+
     let (from, to) = (format!("jdbc:sqlite:{}", source.display()), format!("jdbc:sqlite:{}", copy.display()));
     let source_config = json!({
         "connector.class": "io.confluent.connect.jdbc.JdbcSourceConnector",
@@ -60,7 +63,7 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
         "tasks.max": "1",
         "task.restart.delay.ms": "500"
     });
-    stage.connect("shop", source_config).await?;
+    cluster.connect("shop", source_config).await?;
     let sink_config = json!({
         "connector.class": "io.confluent.connect.jdbc.JdbcSinkConnector",
         "connection.url": to,
@@ -73,8 +76,8 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
         "tasks.max": "1",
         "task.restart.delay.ms": "500"
     });
-    stage.connect("copy", sink_config).await?;
-    stage.tell(format_args!("two workers copy the rows of {}", source.display()));
+    cluster.connect("copy", sink_config).await?;
+    cluster.print_progress(format_args!("two workers copy the rows of {}", source.display()));
 
     let begin = Instant::now();
     let mut written = 0;
@@ -82,40 +85,42 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
         let batch = BATCH.min(rows - written);
         table.write(written, batch)?;
         written += batch;
-        stage.advance(written)?;
+        cluster.advance(written)?;
         let due = begin + Duration::from_secs_f64(f64::from(written) / f64::from(rate));
         tokio::time::sleep_until(due.into()).await;
     }
     let written_in = begin.elapsed().as_secs_f64();
-    let (mut last, mut news) = (Arrived::default(), Instant::now());
+
+    let (mut last, mut last_progress) = (Arrived::default(), Instant::now());
     let difference = loop {
         let (difference, arrived) = table.compare(&copy)?;
         if arrived != last {
-            (last, news) = (arrived, Instant::now());
+            (last, last_progress) = (arrived, Instant::now());
         }
-        if difference.is_none() || news.elapsed() > PATIENCE {
+        if difference.is_none() || last_progress.elapsed() > TIMEOUT {
             break difference;
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     };
+
     let outcome = match difference {
         None => format!("all had arrived after {:.1} s", begin.elapsed().as_secs_f64()),
         Some(_) => {
-            format!("the copy has {} of them, and has not changed for {} s", last.rows, PATIENCE.as_secs())
+            format!("the copy has {} of them, and has not changed for {} s", last.rows, TIMEOUT.as_secs())
         }
     };
-    stage.bar.finish_and_clear();
+    cluster.bar.finish_and_clear();
     let changes = table.changes();
-    stage
+    cluster
         .console
         .line(format_args!("{rows} rows in {written_in:.1} s, {changes} of them updated; {outcome}."));
-    let is_right = stage.conclude(difference.map_or(
+    let is_right = cluster.conclude(difference.map_or(
         Ok(format!("Both tables are equal: {rows} rows of {} columns, each once.", table::COLUMNS)),
         Err,
     ));
     if arguments.get("databases").is_some() {
-        stage.console.line(format_args!("They are in {} and {}.", source.display(), copy.display()));
+        cluster.console.line(format_args!("They are in {} and {}.", source.display(), copy.display()));
     }
-    watch.hold(stage.console).await;
+    watch.hold(cluster.console).await;
     Ok(is_right)
 }

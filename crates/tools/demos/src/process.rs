@@ -12,7 +12,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 /// The source of a line of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Who {
+pub(super) enum Origin {
     /// The node's log, with the node's incarnation number.
     Node(u32),
     /// The log of the Kafka Connect worker with this number.
@@ -22,7 +22,7 @@ pub(super) enum Who {
 }
 
 /// A line of output, or `None` at EOF.
-pub(super) type Said = (Who, Option<String>);
+pub(super) type OutputLine = (Origin, Option<String>);
 
 pub(super) struct Process {
     child: Child,
@@ -31,17 +31,22 @@ pub(super) struct Process {
 
 impl Process {
     /// Starts `demo …` with these arguments, and sends its output to `lines`.
-    pub(super) fn start(who: Who, arguments: &[&str], lines: &UnboundedSender<Said>) -> Result<Self> {
-        let cannot = |error: std::io::Error| Failure::Error(format!("cannot start a process: {error}"));
-        let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
+    pub(super) fn start(
+        who: Origin,
+        arguments: &[&str],
+        lines: &UnboundedSender<OutputLine>,
+    ) -> Result<Self> {
+        let setup_error = |error: std::io::Error| Failure::Error(format!("cannot start a process: {error}"));
+        let mut command = Command::new(std::env::current_exe().map_err(setup_error)?);
         command.arg("demo").args(arguments).stdin(Stdio::piped());
         match who {
-            Who::Node(_) | Who::Worker(_) => {
+            Origin::Node(_) | Origin::Worker(_) => {
                 command.env("OTTLA_LOG", "info").stdout(Stdio::null()).stderr(Stdio::piped())
             }
-            Who::Member(_) => command.stdout(Stdio::piped()),
+            Origin::Member(_) => command.stdout(Stdio::piped()),
         };
-        let mut child = command.spawn().map_err(cannot)?;
+
+        let mut child = command.spawn().map_err(setup_error)?;
         let input = child.stdin.take();
         let log = child.stderr.take().map(|log| Box::new(log) as Box<dyn Read + Send>);
         let output = child.stdout.take().map(|output| Box::new(output) as Box<dyn Read + Send>);
@@ -52,14 +57,14 @@ impl Process {
     }
 
     /// Writes a line to the child's standard input. Does nothing if the child has exited.
-    pub(super) fn tell(&mut self, line: &str) {
+    pub(super) fn send_line(&mut self, line: &str) {
         if let Some(input) = &mut self.input {
             let _ = input.write_all(format!("{line}\n").as_bytes());
         }
     }
 
     /// Closes the child's standard input, so that it shuts down gracefully.
-    pub(super) fn dismiss(&mut self) {
+    pub(super) fn close_input(&mut self) {
         self.input = None;
     }
 }
@@ -72,7 +77,7 @@ impl Drop for Process {
     }
 }
 
-fn listen(stream: impl Read + Send + 'static, who: Who, lines: UnboundedSender<Said>) {
+fn listen(stream: impl Read + Send + 'static, who: Origin, lines: UnboundedSender<OutputLine>) {
     std::thread::spawn(move || {
         for line in BufReader::new(stream).lines().map_while(std::result::Result::ok) {
             if lines.send((who, Some(line))).is_err() {

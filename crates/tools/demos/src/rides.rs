@@ -17,7 +17,7 @@ use client::Record;
 use client::producer::partition_of_key;
 use tokio::time::MissedTickBehavior;
 
-use super::group_processes::{Cast, Scene, Setup};
+use super::group_processes::{GroupRun, Setup, Step};
 use super::latencies::{Latencies, now_us};
 use super::member::Work;
 use super::numbers::{from_line, mix};
@@ -45,21 +45,22 @@ const PARTITIONS: i32 = 8;
 const COMPACTED: &[(&str, &str)] =
     &[("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
 
-const SCRIPT: &[(u64, Scene)] = &[(25, Scene::KillMember), (60, Scene::KillNode), (75, Scene::Join(1))];
+const SCRIPT: &[(u64, Step)] = &[(25, Step::KillMember), (60, Step::KillNode), (75, Step::Join(1))];
 
 /// Queries are sent in batches, this many times per second.
 const TICKS: u64 = 100;
 
-pub(super) fn work(_told: &[String]) -> Result<Box<dyn Work>> {
+pub(super) fn work(_arguments: &[String]) -> Result<Box<dyn Work>> {
     Ok(Box::new(Table::default()))
 }
 
-pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let common = Common::read(arguments, host, 30_000)?;
     let (drivers, rounds) = (count(arguments, "drivers", 100_000)?, count(arguments, "places", 3)?);
     let queries = u64::from(count(arguments, "queries", 1000)?);
     let seed = common.seed;
     let records = u64::from(drivers) * u64::from(rounds);
+
     let setup = Setup {
         demo: "rides",
         common,
@@ -69,32 +70,35 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
         records,
         noun: "places",
         script: SCRIPT,
-        told: Vec::new(),
+        member_arguments: Vec::new(),
         directory: super::directory()?,
     };
-    let mut cast = Cast::assemble(setup, console).await?;
+    let mut run = GroupRun::launch(setup, console).await?;
+
     let sent_at: Arc<[AtomicU64]> = (0..records).map(|_| AtomicU64::new(0)).collect();
     let mut passengers = Passengers { drivers, sent_at: sent_at.clone(), ..Passengers::default() };
-    cast.deliver(move |topic, index| {
+    run.deliver(move |topic, index| {
         let (driver, round) = ((index % u64::from(drivers)) as u32, (index / u64::from(drivers)) as u32);
         let now = now_us();
         sent_at[index as usize].store(now, Ordering::Relaxed);
         let place = Place::of(seed, driver, round, now);
         Record::new(topic).key(driver.to_string()).value(place.to_json())
     });
+
     let mut ticks = tokio::time::interval(Duration::from_millis(1000 / TICKS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    while !cast.is_over() {
+    while !run.is_over() {
         tokio::select! {
-            line = cast.heard() => passengers.hear(line?.as_deref()),
-            _ = ticks.tick() => passengers.ask(seed, queries.div_ceil(TICKS), &mut cast),
+            line = run.next_event() => passengers.on_line(line?.as_deref()),
+            _ = ticks.tick() => passengers.ask(seed, queries.div_ceil(TICKS), &mut run),
         }
     }
-    let complete = cast.summarise("Latency from driver to table").await?;
-    passengers.summarise(&mut cast);
-    tell_compaction(&mut cast).await?;
-    let right = judge(seed, drivers, rounds, &mut cast).await?;
-    cast.finish().await?;
+
+    let complete = run.summarise("Latency from driver to table").await?;
+    passengers.summarise(&mut run);
+    print_compaction(&mut run).await?;
+    let right = verify(seed, drivers, rounds, &mut run).await?;
+    run.finish().await?;
     Ok(right && complete)
 }
 
@@ -120,7 +124,7 @@ struct Passengers {
 }
 
 impl Passengers {
-    fn ask(&mut self, seed: u64, questions: u64, cast: &mut Cast<'_>) {
+    fn ask(&mut self, seed: u64, questions: u64, run: &mut GroupRun<'_>) {
         for _ in 0..questions {
             self.asked += 1;
             let driver = (mix(seed, self.asked, 7) % u64::from(self.drivers)) as u32;
@@ -128,11 +132,11 @@ impl Passengers {
             if self.sent_at[driver as usize].load(Ordering::Relaxed) == 0 {
                 continue;
             }
-            self.unserved += u64::from(!cast.ask(partition_of(driver), &format!("where {driver}")));
+            self.unserved += u64::from(!run.ask(partition_of(driver), &format!("where {driver}")));
         }
     }
 
-    fn hear(&mut self, line: Option<&str>) {
+    fn on_line(&mut self, line: Option<&str>) {
         let Some([driver, round, .., sent_us]) = line.and_then(|line| from_line::<5>("where", line)) else {
             return;
         };
@@ -143,13 +147,13 @@ impl Passengers {
         self.staleness.add(newer.map_or(0, |newer| now.saturating_sub(newer)));
     }
 
-    fn summarise(&self, cast: &mut Cast<'_>) {
-        cast.line(format_args!(
+    fn summarise(&self, run: &mut GroupRun<'_>) {
+        run.line(format_args!(
             "{} queries during the run, {} of them while the driver's partition was unavailable.",
             self.asked, self.unserved
         ));
-        cast.line(format_args!("Age of the positions served: {}.", self.ages.summary()));
-        cast.line(format_args!(
+        run.line(format_args!("Age of the positions served: {}.", self.ages.summary()));
+        run.line(format_args!(
             "Staleness, the time for which a newer position had existed: {}.",
             self.staleness.summary()
         ));
@@ -157,9 +161,11 @@ impl Passengers {
 }
 
 /// Queries every driver, and compares the response with the last position computed from the seed.
-async fn judge(seed: u64, drivers: u32, rounds: u32, cast: &mut Cast<'_>) -> Result<bool> {
+async fn verify(seed: u64, drivers: u32, rounds: u32, run: &mut GroupRun<'_>) -> Result<bool> {
     let (mut answers, mut right) = (0, 0);
-    let mut hear = |line: Option<String>| {
+
+    // Counts a response, and returns the number of responses so far.
+    let mut on_line = |line: Option<String>| {
         // Responses to earlier queries may still arrive.
         let Some(line) = line.filter(|line| line.starts_with("last ")) else { return answers };
         answers += 1;
@@ -169,33 +175,36 @@ async fn judge(seed: u64, drivers: u32, rounds: u32, cast: &mut Cast<'_>) -> Res
         }
         answers
     };
+
     for driver in 0..drivers {
-        while !cast.ask(partition_of(driver), &format!("last {driver}")) {
-            hear(cast.heard().await?);
+        while !run.ask(partition_of(driver), &format!("last {driver}")) {
+            on_line(run.next_event().await?);
         }
     }
-    while hear(None) < drivers {
-        hear(cast.heard().await?);
+    while on_line(None) < drivers {
+        on_line(run.next_event().await?);
     }
+
     if right == drivers {
-        cast.line(format_args!(
+        run.line(format_args!(
             "{drivers} drivers were queried at the end: the latest position of each is served."
         ));
     } else {
-        cast.wrong(format_args!("the latest position of {} drivers is not served.", drivers - right));
+        run.wrong(format_args!("the latest position of {} drivers is not served.", drivers - right));
     }
     Ok(right == drivers)
 }
 
 /// Prints how few records the new owner of a partition had to read, thanks to compaction.
-async fn tell_compaction(cast: &mut Cast<'_>) -> Result<()> {
+async fn print_compaction(run: &mut GroupRun<'_>) -> Result<()> {
+    // The records read and the end offset of the partition in which compaction removed the most.
     let mut least = (0, 0);
     for partition in 0..PARTITIONS.unsigned_abs() as usize {
-        while !cast.ask(partition, &format!("records {partition}")) {
-            cast.heard().await?;
+        while !run.ask(partition, &format!("records {partition}")) {
+            run.next_event().await?;
         }
         let (records, next) = loop {
-            let line = cast.heard().await?;
+            let line = run.next_event().await?;
             if let Some([_, records, next]) = line.and_then(|line| from_line("records", &line)) {
                 break (records, next);
             }
@@ -204,9 +213,10 @@ async fn tell_compaction(cast: &mut Cast<'_>) -> Result<()> {
             least = (records, next);
         }
     }
+
     let (records, next) = least;
     if next > 0 {
-        cast.line(format_args!(
+        run.line(format_args!(
             "Compaction: a partition's new owner read {records} records instead of {next}."
         ));
     }

@@ -27,7 +27,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use super::delivery::deliver;
 use super::group_processes::{configuration, configure_node};
 use super::latencies::{Latencies, now_us};
-use super::process::{Process, Said, Who};
+use super::process::{Origin, OutputLine, Process};
 use super::{BOOTSTRAP, Common, MEMBER, NODE, QUIET, SEED, count};
 use crowd::Crowd;
 use terminal::console::Console;
@@ -53,7 +53,7 @@ const INSTANCES: u32 = 2;
 const KILLS: [u64; 2] = [30, 60];
 
 /// Time without any progress after which the demo gives up.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Runs an application instance until its input ends. Arguments: `server topic directory session.timeout.ms`.
 pub(super) fn member(arguments: &[String]) -> Result<()> {
@@ -89,7 +89,7 @@ fn alerts_of(topic: &str) -> String {
     format!("{topic}-alerts")
 }
 
-pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let common = Common::read(arguments, host, 20_000)?;
     let (users, activities) = (count(arguments, "users", 2000)?, count(arguments, "activities", 200_000)?);
     // Event time covers the last ten minutes, aligned to a window, so that a seed always gives the same
@@ -97,63 +97,72 @@ pub(super) async fn play(arguments: &Arguments, host: crate::Host, console: &mut
     let begin = (time::now_ms().unsigned_abs() - crowd::DURATION) / crowd::COPY_WINDOW * crowd::COPY_WINDOW;
     let crowd =
         Arc::new(Crowd { seed: common.seed, begin, users: users.into(), activities: activities.into() });
+
     let directory = super::directory()?;
-    let mut stage = Stage::open(&common, directory.path(), console).await?;
-    let watch = common.host.watch(&stage.server, None)?;
+    let mut processes = Processes::open(&common, directory.path(), console).await?;
+    let watch = common.host.watch(&processes.server, None)?;
+
     let (sent, rate) = (Arc::new(AtomicU64::new(0)), common.rate);
-    let (people, topic, counted) = (crowd.clone(), Arc::<str>::from(stage.topic.as_str()), sent.clone());
-    let sending = deliver(stage.server.clone(), crowd.activities, rate, move |index| {
+    let (people, topic, counted) = (crowd.clone(), Arc::<str>::from(processes.topic.as_str()), sent.clone());
+    let sending = deliver(processes.server.clone(), crowd.activities, rate, move |index| {
         counted.store(index + 1, Ordering::Relaxed);
         let (user, activity) = people.activity(index, now_us());
         let value = serde_json::to_vec(&activity).unwrap_or_default();
         Record::new(topic.clone()).key(user.to_string()).value(value).timestamp(people.time(index))
     });
     let mut sending = tokio::spawn(sending);
-    let (mut found, mut late, mut sent_in) = (BTreeSet::new(), Latencies::default(), None);
-    let options = Consumer::builder(&stage.server).auto_offset_reset(AutoOffsetReset::Earliest);
+
+    let (mut found, mut latencies, mut sent_in) = (BTreeSet::new(), Latencies::default(), None);
+    let options = Consumer::builder(&processes.server).auto_offset_reset(AutoOffsetReset::Earliest);
     let mut alerts = options.build().await?;
-    alerts.assign([TopicPartition::new(alerts_of(&stage.topic), 0)])?;
-    let mut news = Instant::now();
+    alerts.assign([TopicPartition::new(alerts_of(&processes.topic), 0)])?;
+    let mut last_progress = Instant::now();
+
     loop {
         tokio::select! {
             records = alerts.poll(Duration::from_millis(200)) => {
                 for record in records? {
                     let text = |bytes: Option<bytes::Bytes>| String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned();
                     let alert = text(record.key);
-                    late.add(now_us().saturating_sub(text(record.value).parse().unwrap_or_default()));
+                    latencies.add(now_us().saturating_sub(text(record.value).parse().unwrap_or_default()));
                     if found.insert(alert.clone()) {
-                        news = Instant::now();
-                        stage.tell(format_args!("{alert}"));
+                        last_progress = Instant::now();
+                        processes.print_progress(format_args!("{alert}"));
                     }
                 }
             }
             result = &mut sending, if sent_in.is_none() => {
                 sent_in = Some(result.map_err(|error| Failure::Error(error.to_string()))??);
-                news = Instant::now();
+                last_progress = Instant::now();
             }
         }
-        stage.play(sent.load(Ordering::Relaxed), crowd.activities)?;
-        if sent_in.is_some() && stage.is_settled().await? && alerts.lag(&alerts.assignment()[0]) == Some(0) {
+
+        processes.kill_if_due(sent.load(Ordering::Relaxed), crowd.activities)?;
+        if sent_in.is_some()
+            && processes.is_settled().await?
+            && alerts.lag(&alerts.assignment()[0]) == Some(0)
+        {
             break;
         }
-        if sent_in.is_some() && news.elapsed() > PATIENCE {
-            return failed(format!("The application has made no progress for {} s.", PATIENCE.as_secs()));
+        if sent_in.is_some() && last_progress.elapsed() > TIMEOUT {
+            return failed(format!("The application has made no progress for {} s.", TIMEOUT.as_secs()));
         }
     }
-    stage.bar.finish_and_clear();
+
+    processes.bar.finish_and_clear();
     let (activities, sent_in) = (crowd.activities, sent_in.unwrap_or_default().as_secs_f64());
     let rate = activities as f64 / sent_in;
-    stage.console.line(format_args!("{activities} activities in {sent_in:.1} s, {rate:.0} per second."));
-    stage.console.line(format_args!("Latency from activity to alert, overall: {}.", late.summary()));
-    stage.console.line(format_args!("Killed: {}.", stage.killed.join(" and ")));
-    let right = judge(&found, &crowd.expected(), stage.console);
-    watch.hold(stage.console).await;
-    stage.close().await?;
+    processes.console.line(format_args!("{activities} activities in {sent_in:.1} s, {rate:.0} per second."));
+    processes.console.line(format_args!("Latency from activity to alert, overall: {}.", latencies.summary()));
+    processes.console.line(format_args!("Killed: {}.", processes.killed.join(" and ")));
+    let right = verify(&found, &crowd.expected(), processes.console);
+    watch.hold(processes.console).await;
+    processes.close().await?;
     Ok(right)
 }
 
 /// Returns whether the alerts match `expected`.
-fn judge(found: &BTreeSet<String>, expected: &BTreeSet<String>, console: &mut Console) -> bool {
+fn verify(found: &BTreeSet<String>, expected: &BTreeSet<String>, console: &mut Console) -> bool {
     let of = |rule: &str| expected.iter().filter(|alert| alert.starts_with(rule)).count();
     let [floods, copies, journeys] = [crowd::FLOOD, crowd::COPY, crowd::JOURNEY].map(of);
     if found == expected {
@@ -170,7 +179,7 @@ fn judge(found: &BTreeSet<String>, expected: &BTreeSet<String>, console: &mut Co
 }
 
 /// The node and the instances.
-struct Stage<'a> {
+struct Processes<'a> {
     console: &'a mut Console,
     bar: ProgressBar,
     quiet: bool,
@@ -183,21 +192,22 @@ struct Stage<'a> {
     killed: Vec<String>,
     /// The number of instances ever started, including killed ones.
     started: u32,
-    speaker: UnboundedSender<Said>,
+    line_sender: UnboundedSender<OutputLine>,
     offsets: Consumer,
 }
 
-impl<'a> Stage<'a> {
+impl<'a> Processes<'a> {
     async fn open(common: &Common, directory: &'a Path, console: &'a mut Console) -> Result<Self> {
-        // Discard their output: liveness is judged by their progress.
-        let (speaker, mut lines) = unbounded_channel::<Said>();
+        // The processes' output is discarded, because liveness is judged by their progress.
+        let (line_sender, mut lines) = unbounded_channel::<OutputLine>();
         tokio::spawn(async move { while lines.recv().await.is_some() {} });
         let topic = format!("demo-spam-{}", time::now_ms());
         let (mut node, mut server) = (None, common.bootstrap_server.clone().unwrap_or_default());
         if server.is_empty() {
             server = configure_node(directory)?;
-            node = Some(start_node(directory, 1, &speaker)?);
+            node = Some(start_node(directory, 1, &line_sender)?);
         }
+
         let admin = Admin::connect(ClientOptions::new(&server)).await?;
         let topics =
             [NewTopic::new(&topic).partitions(PARTITIONS), NewTopic::new(alerts_of(&topic)).partitions(1)];
@@ -205,7 +215,8 @@ impl<'a> Stage<'a> {
             created?;
         }
         let offsets = Consumer::builder(&server).group_id(topic.as_str()).auto_commit(false).build().await?;
-        let mut stage = Self {
+
+        let mut processes = Self {
             bar: progress::bar(0, "activities"),
             quiet: common.quiet,
             start: Instant::now(),
@@ -217,19 +228,20 @@ impl<'a> Stage<'a> {
             topic,
             directory,
             node,
-            speaker,
+            line_sender,
             offsets,
         };
-        stage.tell(format_args!(
+
+        processes.print_progress(format_args!(
             "{INSTANCES} instances of application {} start on {}",
-            stage.topic.clone(),
-            stage.server.clone()
+            processes.topic.clone(),
+            processes.server.clone()
         ));
         for place in 0..INSTANCES {
-            let instance = stage.start_instance(place)?;
-            stage.instances.push(instance);
+            let instance = processes.start_instance(place)?;
+            processes.instances.push(instance);
         }
-        Ok(stage)
+        Ok(processes)
     }
 
     /// Starts an instance in slot `place`, reusing the state directory of its predecessor.
@@ -239,11 +251,11 @@ impl<'a> Stage<'a> {
         // The minimum session timeout of the demo's own node, or Kafka's default minimum.
         let session_ms = if self.node.is_some() { "2000" } else { "6000" };
         let arguments = [MEMBER, "spam", &self.server, &self.topic, &state.to_string_lossy(), session_ms];
-        Process::start(Who::Member(self.started), &arguments, &self.speaker)
+        Process::start(Origin::Member(self.started), &arguments, &self.line_sender)
     }
 
     /// Prints a progress line, unless `--quiet` is set.
-    fn tell(&mut self, text: fmt::Arguments<'_>) {
+    fn print_progress(&mut self, text: fmt::Arguments<'_>) {
         if !self.quiet {
             let time = self.start.elapsed().as_secs_f64();
             self.bar.suspend(|| self.console.line(format_args!("{time:6.2} s  {text}")));
@@ -252,7 +264,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Performs the kills that are due.
-    fn play(&mut self, sent: u64, all: u64) -> Result<()> {
+    fn kill_if_due(&mut self, sent: u64, all: u64) -> Result<()> {
         self.bar.set_length(all);
         self.bar.set_position(sent);
         let Some(due) = KILLS.get(self.killed.len()) else { return Ok(()) };
@@ -260,16 +272,16 @@ impl<'a> Stage<'a> {
             return Ok(());
         }
         if self.killed.is_empty() {
-            self.tell(format_args!("kill -9: an instance"));
+            self.print_progress(format_args!("kill -9: an instance"));
             self.killed.push("an instance".to_owned());
             drop(self.instances.remove(0));
             let next = self.start_instance(0)?;
             self.instances.insert(0, next);
         } else if self.node.is_some() {
-            self.tell(format_args!("kill -9: the node"));
+            self.print_progress(format_args!("kill -9: the node"));
             self.killed.push("the node".to_owned());
             self.node = None;
-            self.node = Some(start_node(self.directory, 2, &self.speaker)?);
+            self.node = Some(start_node(self.directory, 2, &self.line_sender)?);
         }
         Ok(())
     }
@@ -283,8 +295,9 @@ impl<'a> Stage<'a> {
                 partitions.extend((0..PARTITIONS).map(|index| TopicPartition::new(name.as_str(), index)));
             }
         }
-        let (ends, committed) =
-            (self.offsets.end_offsets(&partitions).await?, self.offsets.committed(&partitions).await?);
+
+        let ends = self.offsets.end_offsets(&partitions).await?;
+        let committed = self.offsets.committed(&partitions).await?;
         Ok(partitions.iter().all(|partition| {
             let committed =
                 committed.get(partition).and_then(Option::as_ref).map_or(0, |committed| committed.offset.0);
@@ -314,6 +327,6 @@ impl<'a> Stage<'a> {
     }
 }
 
-fn start_node(directory: &Path, life: u32, speaker: &UnboundedSender<Said>) -> Result<Process> {
-    Process::start(Who::Node(life), &[NODE, &configuration(directory).to_string_lossy()], speaker)
+fn start_node(directory: &Path, life: u32, line_sender: &UnboundedSender<OutputLine>) -> Result<Process> {
+    Process::start(Origin::Node(life), &[NODE, &configuration(directory).to_string_lossy()], line_sender)
 }

@@ -18,9 +18,9 @@ use rusqlite::{Connection, TransactionBehavior};
 use super::Invoice;
 
 /// The busy timeout: how long to wait for another member's transaction.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// `invoices` has no unique key, which would hide duplicates.
+/// The schema. `invoices` has no unique key, because such a key would hide duplicates.
 const TABLES: &str = "
     PRAGMA journal_mode = WAL;
     CREATE TABLE invoices (counter INTEGER NOT NULL, number INTEGER NOT NULL, cents INTEGER NOT NULL);
@@ -43,7 +43,7 @@ impl Store {
     /// Opens the file. Killing a process loses only its open transaction, even without an fsync per commit.
     pub(super) fn open(file: &Path) -> Result<Self> {
         let connection = Connection::open(file).map_err(refused)?;
-        connection.busy_timeout(PATIENCE).map_err(refused)?;
+        connection.busy_timeout(TIMEOUT).map_err(refused)?;
         connection.execute_batch("PRAGMA synchronous = NORMAL").map_err(refused)?;
         Ok(Self(connection))
     }

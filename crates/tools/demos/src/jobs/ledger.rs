@@ -54,6 +54,7 @@ impl fmt::Display for Job {
     }
 }
 
+/// What has happened to one job.
 #[derive(Clone, Copy, Default)]
 struct Entry {
     done: u32,

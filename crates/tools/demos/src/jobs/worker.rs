@@ -9,7 +9,7 @@ use terminal::runtime::block_on;
 
 use super::ledger::{Job, Kind};
 use super::{GROUP, TOPIC};
-use crate::member::say;
+use crate::member::write_to_driver;
 
 /// How long a job takes.
 const WORK: Duration = Duration::from_millis(10);
@@ -33,6 +33,7 @@ async fn work(server: &str) -> Result<()> {
         .build()
         .await?;
     consumer.subscribe([TOPIC])?;
+
     loop {
         let mut accepted = String::new();
         for record in consumer.poll(Duration::MAX).await? {
@@ -42,15 +43,16 @@ async fn work(server: &str) -> Result<()> {
                 Some(Job { kind: Kind::Failing, .. }) => AcknowledgeType::Release,
                 Some(Job { kind: Kind::Flaky, .. }) if record.delivery_count == 1 => AcknowledgeType::Release,
                 Some(job) => {
-                    say(&format!("done {job}\n"));
+                    write_to_driver(&format!("done {job}\n"));
                     accepted += &format!("accepted {job}\n");
                     AcknowledgeType::Accept
                 }
             };
             consumer.acknowledge(&record, outcome)?;
         }
+
         if consumer.commit().await.values().all(client::error::Result::is_ok) {
-            say(&accepted);
+            write_to_driver(&accepted);
         }
     }
 }

@@ -19,7 +19,7 @@ pub(super) struct Population {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Alert {
     pub(super) house: u32,
-    /// The round in which it happened.
+    /// The round in which the load passed the limit.
     pub(super) round: u32,
     /// The meter whose reading exceeded the limit.
     pub(super) meter: u32,
@@ -72,6 +72,7 @@ impl Population {
         let base = total / u64::from(siblings.end - siblings.start);
         let noise = mix(self.seed, u64::from(meter) << 32 | u64::from(round), 3) % (base / 5 + 1);
         let mut watts = base - base / 10 + noise;
+
         let draw = mix(self.seed, house.into(), 4);
         if draw.is_multiple_of(1400) {
             let place = siblings.start + (draw >> 32) as u32 % (siblings.end - siblings.start);

@@ -43,11 +43,13 @@ impl Work for Reader {
                 report.line(format_args!("unreadable {}", record.offset));
                 continue;
             };
+
             let disorder = watch.disorder();
             let alert = watch.take(house, reading);
             if watch.disorder() > disorder {
                 report.line(format_args!("disorder {}", record.offset));
             }
+
             if record.offset.0 < *committed {
                 continue;
             }

@@ -13,7 +13,7 @@ pub(super) struct Reading {
     pub(super) meter: u32,
     pub(super) round: u32,
     pub(super) watts: u32,
-    /// When it was sent, in microseconds since the epoch.
+    /// When the reading was sent, in microseconds since the epoch.
     pub(super) sent_us: u64,
 }
 

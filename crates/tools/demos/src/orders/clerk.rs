@@ -23,8 +23,8 @@ use terminal::runtime::block_on;
 
 use super::rules::{Command, Event, Order, Orders};
 
-/// The orders of each of its partitions.
-type Known = Arc<Mutex<HashMap<i32, Orders>>>;
+/// The orders of each partition that the clerk owns.
+type OrdersByPartition = Arc<Mutex<HashMap<i32, Orders>>>;
 
 /// Runs `demo member orders SERVER COMMANDS EVENTS NAME` until it is killed or the driver exits.
 pub(in super::super) fn run(arguments: &[String]) -> Result<()> {
@@ -53,7 +53,8 @@ async fn work(
     let mut producer = Producer::builder(server);
     producer.transaction_timeout = Duration::from_secs(10);
     let mut producer = producer.transactional(format!("{commands}-{name}")).await?;
-    let known = Known::default();
+
+    let known = OrdersByPartition::default();
     let mut options = Consumer::builder(server)
         .group_id(commands)
         .auto_commit(false)
@@ -62,12 +63,13 @@ async fn work(
     options.group.session_timeout = Some(Duration::from_secs(6));
     options.group.heartbeat_interval = Some(Duration::from_millis(500));
     let mut consumer = options.build().await?;
-    consumer.on_rebalance(Handover {
+    consumer.on_rebalance(OrdersLoader {
         known: known.clone(),
         server: server.to_owned(),
         events: events.to_owned(),
     })?;
     consumer.subscribe([commands])?;
+
     loop {
         let records = consumer.poll(Duration::from_secs(1)).await?;
         if records.is_empty() {
@@ -86,7 +88,7 @@ async fn work(
             Err(_) => {
                 // Beginning a transaction first ends the one that is still open.
                 let _ = producer.begin().await?;
-                go_back(&mut consumer).await?;
+                seek_to_committed(&mut consumer).await?;
             }
         }
     }
@@ -96,11 +98,13 @@ async fn work(
 async fn decide(
     producer: &mut TransactionalProducer,
     consumer: &Consumer,
-    known: &Known,
+    known: &OrdersByPartition,
     topic: &str,
     records: &[ConsumerRecord],
 ) -> std::result::Result<Vec<(i32, Event)>, TransactionError> {
     let mut transaction = producer.begin().await?;
+
+    // Commands change copies of the orders, because the clerk's state must reflect only committed events.
     let (mut draft, mut decided) = (HashMap::<(i32, u64), Order>::new(), Vec::new());
     for record in records {
         let partition = record.partition.0;
@@ -117,6 +121,7 @@ async fn decide(
             .send(Record::new(topic).partition(partition).key(id.to_string()).value(event.to_json()))
             .await?;
     }
+
     if let Some(group) = consumer.group_metadata() {
         transaction.send_offsets(consumer.consumed(), &group).await?;
     }
@@ -129,7 +134,7 @@ async fn decide(
 }
 
 /// Seeks back to the group's committed offsets.
-async fn go_back(consumer: &mut Consumer) -> ClientResult<()> {
+async fn seek_to_committed(consumer: &mut Consumer) -> ClientResult<()> {
     let partitions = consumer.assignment();
     for (partition, committed) in consumer.committed(&partitions).await? {
         let next = committed.map_or(Offset(0), |committed| committed.offset);
@@ -139,13 +144,14 @@ async fn go_back(consumer: &mut Consumer) -> ClientResult<()> {
     Ok(())
 }
 
-struct Handover {
-    known: Known,
+/// Loads the orders of a partition when it is assigned, and forgets them when it is revoked.
+struct OrdersLoader {
+    known: OrdersByPartition,
     server: String,
     events: String,
 }
 
-impl RebalanceListener for Handover {
+impl RebalanceListener for OrdersLoader {
     fn assigned<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
         Box::pin(async move {
             // OffsetFetch returns only when these partitions have no pending transactional offset commits.
@@ -176,6 +182,7 @@ pub(super) async fn read(server: &str, events: &str, partition: i32) -> ClientRe
     let mut consumer = options.max_poll_records(5000).build().await?;
     consumer.assign(place.clone())?;
     consumer.seek(&place[0], Offset(0))?;
+
     let (mut orders, mut faults) = (Orders::new(), 0);
     while consumer.position(&place[0]).await? < end {
         for record in consumer.poll(Duration::from_millis(100)).await? {

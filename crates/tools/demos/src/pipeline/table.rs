@@ -92,6 +92,7 @@ impl Table {
                     &label[..]
                 ])?;
             }
+
             let mut update =
                 transaction.prepare("UPDATE orders SET cents = cents + 1, changed = ?1 WHERE id = ?2")?;
             for turn in 0..count / CHANGED {

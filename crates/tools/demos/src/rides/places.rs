@@ -17,7 +17,7 @@ pub(super) struct Place {
     /// In millionths of a degree, as is the longitude.
     pub(super) latitude: u64,
     pub(super) longitude: u64,
-    /// When it was sent, in microseconds since the epoch.
+    /// When the position was sent, in microseconds since the epoch.
     pub(super) sent_us: u64,
 }
 

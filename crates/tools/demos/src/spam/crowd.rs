@@ -49,14 +49,14 @@ pub(super) struct Activity {
 #[derive(Clone, Debug)]
 pub(super) struct Crowd {
     pub(super) seed: u64,
-    /// When it begins, in milliseconds since the epoch.
+    /// When the event time begins, in milliseconds since the epoch.
     pub(super) begin: u64,
     pub(super) users: u64,
     pub(super) activities: u64,
 }
 
 impl Crowd {
-    /// When it happens, in milliseconds since the epoch.
+    /// Returns the event time of the activity at `index`, in milliseconds since the epoch.
     pub(super) fn time(&self, index: u64) -> i64 {
         (self.begin + index * DURATION / self.activities) as i64
     }
@@ -99,14 +99,15 @@ impl Crowd {
                 Kind::Like | Kind::View => {}
             }
         }
+
         let floods = posts.into_iter().filter(|(_, posts)| *posts >= FLOOD_POSTS);
         let copies = texts.into_iter().filter(|(_, users)| users.len() >= COPY_USERS);
-        let far = |(one, from): &(u64, u64), (other, to): &(u64, u64)| {
-            from != to && one.abs_diff(*other) <= JOURNEY_WINDOW
+        let far = |(first_time, from): &(u64, u64), (second_time, to): &(u64, u64)| {
+            from != to && first_time.abs_diff(*second_time) <= JOURNEY_WINDOW
         };
         let journeys = logins
             .into_iter()
-            .filter(|(_, all)| all.iter().any(|one| all.iter().any(|other| far(one, other))));
+            .filter(|(_, all)| all.iter().any(|first| all.iter().any(|second| far(first, second))));
         let mut expected: BTreeSet<String> = floods.map(|((user, _), _)| format!("{FLOOD} {user}")).collect();
         expected.extend(copies.map(|((text, _), _)| format!("{COPY} {text}")));
         expected.extend(journeys.map(|(user, _)| format!("{JOURNEY} {user}")));

@@ -78,7 +78,7 @@ pub(super) fn topology(activities: &str, alerts: &str) -> streams::Result<Topolo
     let logins = logins.map_values(|login| Login { country: login.country, sent_us: login.sent_us });
     let near = JoinWindows::of_time_difference(Duration::from_millis(JOURNEY_WINDOW)).grace(GRACE);
     logins
-        .join(&logins, near, |one, other| (one.country != other.country, one.sent_us.max(other.sent_us)))
+        .join(&logins, near, |left, right| (left.country != right.country, left.sent_us.max(right.sent_us)))
         .filter(|_, (differ, _)| *differ)
         .map(|user, (_, sent_us)| {
             (format!("{JOURNEY} {}", user.map_or("", |user| user)), sent_us.to_string())
