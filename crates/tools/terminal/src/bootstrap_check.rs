@@ -20,7 +20,7 @@ use crate::flags::Arguments;
 const DEFAULT: &str = "127.0.0.1:9092";
 
 /// How long refused connections are retried, which is enough for a broker that has just been started.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RETRY_TIME: Duration = Duration::from_secs(5);
 
 /// The delay between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -59,24 +59,26 @@ pub async fn connect_as_told(
 /// # Errors
 /// All servers refuse connections for five seconds, or no name resolves.
 pub async fn reach(options: &mut ClientOptions, console: &mut Console) -> Result<()> {
-    assume_server(options);
-    let patience = PATIENCE.min(options.api_timeout);
+    default_servers(options);
+    let patience = RETRY_TIME.min(options.api_timeout);
     wait_for(&options.bootstrap_servers, patience, console).await
 }
 
 /// Uses the default server if none is given.
-fn assume_server(options: &mut ClientOptions) {
+fn default_servers(options: &mut ClientOptions) {
     if options.bootstrap_servers.is_empty() {
         let servers = std::env::var(EPHEMERAL_SERVERS).unwrap_or_else(|_| DEFAULT.to_owned());
         options.bootstrap_servers.extend(servers.split(',').map(str::to_owned));
     }
 }
 
+/// Waits until one of the servers no longer refuses connections, for at most `patience`.
 async fn wait_for(servers: &[String], patience: Duration, console: &mut Console) -> Result<()> {
-    // The client reports an address without a port.
+    // An address without a port is left to the client, which reports it.
     if servers.iter().any(|server| !server.contains(':')) {
         return Ok(());
     }
+
     let list = servers.join(",");
     let mut addresses: Vec<SocketAddr> = Vec::new();
     for server in servers {
@@ -85,28 +87,29 @@ async fn wait_for(servers: &[String], patience: Duration, console: &mut Console)
     if addresses.is_empty() {
         return failed(format!("No resolvable bootstrap urls given in bootstrap.servers: {list}"));
     }
-    let give_up = Instant::now() + patience;
-    let mut said = false;
-    while refuse(&addresses).await {
-        if Instant::now() >= give_up {
+
+    let deadline = Instant::now() + patience;
+    let mut has_warned = false;
+    while all_refuse(&addresses).await {
+        if Instant::now() >= deadline {
             return failed(format!(
                 "Cannot connect to {list}: connection refused. Is a broker running there?"
             ));
         }
-        if !said {
+        if !has_warned {
             console.error(format_args!(
                 "{list} refuses connections. Trying again for {} s.",
                 patience.as_secs()
             ));
-            said = true;
+            has_warned = true;
         }
         sleep(PAUSE).await;
     }
     Ok(())
 }
 
-/// Whether every address refuses connections. One that times out is left to the client's longer timeout.
-async fn refuse(addresses: &[SocketAddr]) -> bool {
+/// Whether every address refuses connections. An address that times out is left to the client's longer timeout.
+async fn all_refuse(addresses: &[SocketAddr]) -> bool {
     for address in addresses {
         let connected = timeout(Duration::from_secs(1), TcpStream::connect(address)).await;
         if !matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused) {
@@ -162,7 +165,11 @@ mod tests {
         drop(listener);
         let said = Said(Arc::default(), Some(address));
         let servers = [address.to_string()];
-        assert_eq!(wait_for(&servers, PATIENCE, &mut said.console()).await, Ok(()), "it came back meanwhile");
+        assert_eq!(
+            wait_for(&servers, RETRY_TIME, &mut said.console()).await,
+            Ok(()),
+            "it came back meanwhile"
+        );
         assert_eq!(said.text(), format!("{address} refuses connections. Trying again for 5 s.\n"));
     }
 
@@ -183,7 +190,7 @@ mod tests {
         let check = |given: &[&str], expect: &str| {
             let mut options = ClientOptions::new("");
             options.bootstrap_servers = given.iter().map(|&server| server.to_owned()).collect();
-            assume_server(&mut options);
+            default_servers(&mut options);
             assert_eq!(options.bootstrap_servers.join(","), expect);
         };
         check(&[], "127.0.0.1:9092");

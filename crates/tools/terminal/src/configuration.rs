@@ -25,7 +25,8 @@ pub const BOOTSTRAP: Flag =
 pub const COMMAND_CONFIG: Flag =
     value("command-config", "String: file", "A properties file with client configs.");
 
-/// The brokers of `ottla --ephemeral` for its command. Kafka's tools use no profile, but must not go to another cluster there.
+/// The environment variable in which `ottla --ephemeral` passes its brokers to its command. Kafka's tools use no
+/// profile, so without the variable they would connect to another cluster.
 pub const EPHEMERAL_SERVERS: &str = "OTTLA_EPHEMERAL_SERVERS";
 
 /// Returns the client file of a secured ephemeral cluster, if the command line names no other cluster and no file.
@@ -36,7 +37,8 @@ fn ephemeral_file(arguments: &Arguments, files: &[&str]) -> Option<String> {
     std::env::var("OTTLA_COMMAND_CONFIG").ok().filter(|_| is_own && lacks_file)
 }
 
-/// The client configs of a command line: those of files first, those of single flags after them.
+/// Returns the client configs of a command line. `files` names the flags that take a properties file, and `flags`
+/// those that take one `key=value`, which come later and so win. References to config providers are resolved.
 pub fn properties(arguments: &Arguments, files: &[&str], flags: &[&str]) -> Result<Vec<(String, String)>> {
     let mut all = Vec::new();
     if let Some(file) = ephemeral_file(arguments, files) {
@@ -52,15 +54,18 @@ pub fn properties(arguments: &Arguments, files: &[&str], flags: &[&str]) -> Resu
             all.push(split_property(property)?);
         }
     }
+
     let resolved = resolve_file(&all.iter().cloned().collect(), net::system::SYSTEM)?;
     all.retain(|(name, _)| !name.starts_with(config_providers::SETTING));
-    all.iter_mut()
-        .filter(|(_, value)| value.contains("${"))
-        .for_each(|(name, value)| value.clone_from(&resolved[name]));
+    for (name, value) in &mut all {
+        if value.contains("${") {
+            value.clone_from(&resolved[name]);
+        }
+    }
     Ok(all)
 }
 
-/// `key=value`; without `=` the value is empty, as Kafka's tools take it.
+/// Splits `key=value`. Without `=` the value is empty, as in Kafka's tools.
 pub fn split_property(text: &str) -> Result<(String, String)> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
@@ -69,7 +74,7 @@ pub fn split_property(text: &str) -> Result<(String, String)> {
     }
 }
 
-/// A file of `key=value` lines.
+/// Reads a Java properties file.
 pub fn read_properties(file: &str) -> Result<Vec<(String, String)>> {
     let bytes =
         std::fs::read(file).map_err(|error| Failure::Error(format!("{file} cannot be read: {error}")))?;
@@ -99,7 +104,7 @@ pub fn apply(
     Ok(())
 }
 
-/// Options of an admin client.
+/// Returns the options of an admin client, from `--command-config` and `--bootstrap-server`.
 pub fn client_options(arguments: &Arguments, console: &mut Console) -> Result<Secured> {
     let mut options = Secured::from(ClientOptions::new(""));
     let properties = properties(arguments, &["command-config"], &[])?;

@@ -71,9 +71,9 @@ impl Console {
     }
 
     /// Writes a log line to standard error as Kafka's tools do: time, level, text and logger name.
-    pub fn log(&mut self, level: &str, who: &str, text: fmt::Arguments<'_>) {
+    pub fn log(&mut self, level: &str, logger: &str, text: fmt::Arguments<'_>) {
         let time = time::format(time::now_ms(), "yyyy-MM-dd HH:mm:ss,SSS");
-        self.error(format_args!("[{time}] {level} {text} ({who})"));
+        self.error(format_args!("[{time}] {level} {text} ({logger})"));
     }
 
     /// Writes a prompt without a newline, if the console is interactive.
@@ -84,7 +84,7 @@ impl Console {
         }
     }
 
-    /// Returns the next input line without its terminator, or `None` at EOF. It need not be UTF-8.
+    /// Returns the next input line without its terminator, or `None` at EOF. The line need not be UTF-8.
     pub fn read_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         self.input.next()
     }

@@ -19,7 +19,7 @@ use commands::{Command, Commands};
 pub enum Takes {
     /// Nothing.
     Nothing,
-    /// A value; its name for the help.
+    /// A value. The text names the value in the help.
     Value(&'static str),
     /// A value or nothing.
     Optional(&'static str),
@@ -30,17 +30,17 @@ pub enum Takes {
 /// A flag.
 #[derive(Clone, Copy, Debug)]
 pub struct Flag {
-    /// Its name without the dashes.
+    /// The flag's name without the dashes.
     pub name: &'static str,
-    /// Whether it has a value.
+    /// Whether the flag has a value.
     pub takes: Takes,
-    /// Its line in the help.
+    /// The flag's description in the help.
     pub about: &'static str,
-    /// Whether it must be given.
+    /// Whether the flag must be given.
     pub required: bool,
-    /// The flag that replaces it.
+    /// The flag that replaces this deprecated one.
     pub instead: Option<&'static str>,
-    /// Its letter, as in `-c FILE`.
+    /// The flag's short form, as in `-c FILE`.
     pub letter: Option<char>,
 }
 
@@ -51,7 +51,7 @@ pub struct Flags {
     pub flags: &'static [Flag],
     /// Whether a call without arguments asks for help.
     pub needs_arguments: bool,
-    /// If there are any, the first argument must be one, and its flags follow.
+    /// The subcommands. If there are any, the first argument must name one, and that subcommand's flags follow.
     pub commands: &'static [Command],
 }
 
@@ -141,8 +141,8 @@ impl Flags {
         Ok(argument.strip_prefix('-').and_then(|text| self.flag_with_one_dash(text)))
     }
 
-    /// Finds a letter, a whole name, or `-b` as Ottla's own commands take it. A tool that passed over the address would act on the
-    /// default cluster.
+    /// Finds the flag of an argument with one dash: a letter, a whole name, or `-b` as Ottla's own commands take it.
+    /// If `-b` were ignored, the tool would act on the default cluster.
     fn flag_with_one_dash<'a>(&self, text: &'a str) -> Option<(&Flag, Option<&'a str>)> {
         let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
         let is_letter = |flag: &Flag| flag.letter.is_some_and(|letter| name.chars().eq([letter]));
@@ -161,8 +161,8 @@ impl Flags {
         if let Some(flag) = self.all().find(|flag| flag.name == name) {
             return Ok(flag);
         }
-        let mut begun = self.all().filter(|flag| !name.is_empty() && flag.name.starts_with(name));
-        match (begun.next(), begun.next()) {
+        let mut matching = self.all().filter(|flag| !name.is_empty() && flag.name.starts_with(name));
+        match (matching.next(), matching.next()) {
             (Some(flag), None) => Ok(flag),
             _ => Err(self.unknown(name)),
         }
@@ -189,6 +189,7 @@ impl Flags {
         if !self.commands.is_empty() {
             return Commands { tool, all: self.commands }.parse(arguments);
         }
+
         let mut parsed = Arguments { line: arguments.join(" "), ..Arguments::default() };
         let mut rest = arguments.iter().peekable();
         while let Some(argument) = rest.next() {
@@ -197,8 +198,9 @@ impl Flags {
                 parsed.words.push(argument.clone());
                 continue;
             };
+
             let mut given = value.map(str::to_owned);
-            let is_flag = |next: &&&String| !next.starts_with("--");
+            let is_value = |next: &&&String| !next.starts_with("--");
             match flag.takes {
                 Takes::Nothing => given = None,
                 Takes::Value(_) | Takes::Several(_) if given.is_none() => match rest.next() {
@@ -208,15 +210,16 @@ impl Flags {
                     }
                 },
                 Takes::Optional(_) if given.is_none() => {
-                    given = rest.next_if(|next| is_flag(&next)).cloned();
+                    given = rest.next_if(|next| is_value(&next)).cloned();
                 }
                 _ => {}
             }
+
             parsed.order.push(flag.name);
             let values = parsed.values.entry(flag.name).or_default();
             values.push(given);
             if let Takes::Several(_) = flag.takes {
-                while let Some(next) = rest.next_if(|next| is_flag(&next)) {
+                while let Some(next) = rest.next_if(|next| is_value(&next)) {
                     values.push(Some(next.clone()));
                 }
             }
@@ -248,7 +251,7 @@ impl Flags {
     }
 }
 
-/// Two columns with a head.
+/// Formats the rows of a help text in two columns, below a heading.
 fn columns(rows: Vec<(String, String)>) -> String {
     let width = rows.iter().map(|(left, _)| left.len()).max().unwrap_or(0).clamp(24, 40) + 2;
     let mut help = format!("{:<width$}Description\n{:<width$}-----------\n", "Option", "------");

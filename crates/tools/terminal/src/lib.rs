@@ -1,6 +1,9 @@
 //! What the command-line tools and the demos share: standard streams, Kafka's flag syntax, failures and progress bars.
 //!
-//! The hidden modules are shared by `cli` and `commands`, and are not public API.
+//! Read `tool` first, which runs a command: it parses the arguments with `flags`, writes to a `console`, and turns a
+//! `failure` into an exit code. `configuration` and `bootstrap_check` make a client from the flags.
+//!
+//! The hidden modules are shared by `kafka_tools` and `commands`, and are not public API.
 
 #[doc(hidden)]
 pub mod bootstrap_check;

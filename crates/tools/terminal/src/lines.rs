@@ -13,17 +13,18 @@ pub(crate) struct Lines {
     input: Box<dyn BufRead + Send>,
     has_started: bool,
     /// The last line ended with CR, so a following LF belongs to the same terminator.
-    returned: bool,
+    follows_cr: bool,
 }
 
 impl Lines {
     pub(crate) fn new(input: Box<dyn BufRead + Send>) -> Self {
-        Self { input, has_started: false, returned: false }
+        Self { input, has_started: false, follows_cr: false }
     }
 
     /// Returns the next line without its terminator, or `None` at EOF.
     pub(crate) fn next(&mut self) -> Result<Option<Vec<u8>>> {
-        // Only an input with a mark gets the decoder, because that waits for three bytes, and a typed answer may have two.
+        // Only an input with a byte-order mark gets the decoder, because the decoder waits for three bytes, and a
+        // typed answer may have only two.
         if !self.has_started && Encoding::for_bom(filled(&mut *self.input)?).is_some() {
             let marked = std::mem::replace(&mut self.input, Box::new(io::empty()));
             let decoded = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(marked);
@@ -39,13 +40,13 @@ impl Lines {
         loop {
             let buffer = filled(&mut *self.input)?;
             let Some(first) = buffer.first() else { return Ok((!line.is_empty()).then_some(line)) };
-            if std::mem::take(&mut self.returned) && *first == b'\n' {
+            if std::mem::take(&mut self.follows_cr) && *first == b'\n' {
                 self.input.consume(1);
                 continue;
             }
             let end = buffer.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
             line.extend_from_slice(&buffer[..end.unwrap_or(buffer.len())]);
-            self.returned = end.is_some_and(|end| buffer[end] == b'\r');
+            self.follows_cr = end.is_some_and(|end| buffer[end] == b'\r');
             let taken = end.map_or(buffer.len(), |end| end + 1);
             self.input.consume(taken);
             if end.is_some() {

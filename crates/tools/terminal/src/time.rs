@@ -6,7 +6,8 @@ use regex_lite::Regex;
 
 const EPOCH: civil::Date = civil::date(1970, 1, 1);
 
-/// A time by a pattern of Java's `SimpleDateFormat`, as far as numbers go: `y M d H m s S`. Other letters stay as they are.
+/// Formats a time by a pattern of Java's `SimpleDateFormat`, of which only the numeric fields `y M d H m s S` are
+/// supported. Other letters stay as they are.
 pub fn format(ms: i64, pattern: &str) -> String {
     // jiff ends with the year 9999, and the calendar repeats every 400 years.
     const CYCLE_MS: i64 = 146_097 * 86_400_000;
@@ -15,8 +16,10 @@ pub fn format(ms: i64, pattern: &str) -> String {
     if !(-262_143..=262_142).contains(&year) {
         return ms.to_string();
     }
+
     let (month, day) = (i64::from(date.month()), i64::from(date.day()));
     let in_day = ms.rem_euclid(86_400_000);
+
     let mut text = String::new();
     let mut letters = pattern.chars().peekable();
     while let Some(letter) = letters.next() {
@@ -43,7 +46,8 @@ pub fn format(ms: i64, pattern: &str) -> String {
     text
 }
 
-/// A date by the pattern `yyyy-MM-ddTHH:mm:ss.SSSXXX` as Java reads it, in ms since the epoch; without a zone it is UTC.
+/// Parses the pattern `yyyy-MM-ddTHH:mm:ss.SSSXXX` as Java does, to milliseconds since the epoch. A time without a
+/// zone is UTC.
 ///
 /// # Errors
 /// The text is invalid. The message is Java's.
@@ -53,10 +57,12 @@ pub fn parse_datetime(text: &str) -> Result<i64, String> {
             "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format".to_owned()
         );
     };
+
     let zone = if time.contains(['+', '-', 'Z']) { "" } else { "Z" };
     let text = format!("{text}{zone}");
     let pattern = r"^(\d+)-(\d+)-(\d+)T(\d+):(\d+):(\d+)\.(\d+)(?:Z|([+-])(\d\d?)(?::?(\d\d))?)";
     let parts = Regex::new(pattern).expect("it is one").captures(&text);
+
     let ms = parts.and_then(|parts| {
         let number = |place| parts.get(place).map_or(Some(0), |part| part.as_str().parse::<i64>().ok());
         let (year, month, day) = (number(1)?, number(2)?, number(3)?);
@@ -80,6 +86,7 @@ pub fn parse_duration(text: &str) -> Option<i64> {
     if part(3).is_some_and(|time| time.len() == 1) || (part(2).is_none() && part(3).is_none()) {
         return None;
     }
+
     let number = |place| part(place).map_or(Some(0), |digits| digits.parse::<i64>().ok());
     let hours = number(2)?.checked_mul(24)?.checked_add(number(4)?)?;
     let minutes = hours.checked_mul(60)?.checked_add(number(5)?)?;

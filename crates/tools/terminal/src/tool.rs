@@ -9,18 +9,18 @@ pub const VERSION: &str = concat!("4.4.0 (Ottla ", env!("CARGO_PKG_VERSION"), ")
 
 /// A tool.
 pub struct Tool {
-    /// Its name without `.sh`.
+    /// The tool's name without `.sh`.
     pub name: &'static str,
-    /// What it is for, in a line.
+    /// What the tool is for, in one line.
     pub about: &'static str,
-    /// The flags that it accepts.
+    /// The flags that the tool accepts.
     pub flags: Flags,
-    /// Runs it with parsed arguments.
+    /// Runs the tool with parsed arguments.
     pub run: fn(&Arguments, &mut Console) -> Result<()>,
 }
 
 /// Returns the deprecation notice for a flag, as this Kafka tool words it on standard output.
-fn replaced(tool: &str, flag: &str, instead: &str) -> String {
+fn deprecation_notice(tool: &str, flag: &str, instead: &str) -> String {
     let (what, how) = match tool {
         "kafka-console-consumer" | "kafka-console-share-consumer" => {
             ("Option", "is deprecated and will be removed in a future version")
@@ -48,11 +48,13 @@ pub fn run_tool(tool: &Tool, arguments: &[String], console: &mut Console) -> u8 
             console.line(format_args!("{VERSION}"));
             return Ok(());
         }
+
         tool.flags.check_required(&parsed)?;
-        // Old and new names together are refused.
+        // A deprecated flag gets no notice if its replacement is given too, because the tools refuse that pair.
         for (flag, instead) in parsed.deprecated().filter(|(_, instead)| !parsed.has(instead)) {
-            let text = replaced(tool.name, flag, instead);
-            // Kafka's tools do not know this one any more: no script expects a line about it.
+            let text = deprecation_notice(tool.name, flag, instead);
+            // The notice goes to standard error where Kafka's own tools print none, because no script expects the line
+            // in the output.
             if flag == "broker-list"
                 || tool.name.contains("-console-") && !tool.name.starts_with("kafka-console-")
             {
@@ -61,8 +63,10 @@ pub fn run_tool(tool: &Tool, arguments: &[String], console: &mut Console) -> u8 
                 console.line(format_args!("{text}"));
             }
         }
+
         (tool.run)(&parsed, console)
     });
+
     match outcome {
         Ok(()) => 0,
         Err(Failure::Usage(text)) => {

@@ -10,14 +10,14 @@ use super::{Arguments, Flag, Takes, columns, row};
 use crate::failure::{Failure, Result};
 use crate::hints::hinted;
 
-/// A command of a tool; the only one of a tool without commands has no name.
+/// A subcommand of a tool. A tool without subcommands has one `Command` with an empty name.
 #[derive(Clone, Copy, Debug)]
 pub struct Command {
-    /// The word that selects it.
+    /// The word that selects the subcommand.
     pub name: &'static str,
-    /// Its line in the help.
+    /// The subcommand's description in the help.
     pub about: &'static str,
-    /// Its own flags.
+    /// The subcommand's own flags.
     pub flags: &'static [Flag],
     /// Mutually exclusive flags, which must be adjacent in `flags`. A group of one is required, and is
     /// checked after all other flags.
@@ -47,23 +47,25 @@ impl Commands {
             return match arguments.first().map(String::as_str) {
                 None => Ok(parsed.with("help", None)),
                 Some("--version") => Ok(parsed.with("version", None)),
-                Some(_) => Reading { commands: self, command, parsed }.run(arguments),
+                Some(_) => CommandParser { commands: self, command, parsed }.run(arguments),
             };
         }
+
         let arguments = &self.command_first(arguments);
         let Some(first) = arguments.first() else {
-            return Err(self.mistake(None, "too few arguments"));
+            return Err(self.error(None, "too few arguments"));
         };
         match first.as_str() {
             "-h" | "--help" => return Ok(parsed.with("help", None)),
             "--version" => return Ok(parsed.with("version", None)),
             word if word.starts_with('-') => {
-                return Err(self.mistake(None, &format!("unrecognized arguments: '{word}'")));
+                return Err(self.error(None, &format!("unrecognized arguments: '{word}'")));
             }
             word => parsed.command = Some(self.find(word)?.name.to_owned()),
         }
+
         let command = self.command(&parsed).expect("it was found by its name");
-        Reading { commands: self, command, parsed }.run(&arguments[1..])
+        CommandParser { commands: self, command, parsed }.run(&arguments[1..])
     }
 
     /// Moves the subcommand to the front: common flags with a value may precede it.
@@ -77,6 +79,7 @@ impl Commands {
                 ["bootstrap-server", "bootstrap-controller", "command-config"].contains(&name);
             self.all.iter().all(has) || (names_cluster && self.all.iter().any(has))
         };
+
         let mut place = 0;
         while let Some(name) = arguments.get(place).and_then(|word| word.strip_prefix("--")) {
             let (name, has_value) = name.split_once('=').map_or((name, false), |(name, _)| (name, true));
@@ -85,6 +88,7 @@ impl Commands {
             }
             place += if has_value { 1 } else { 2 };
         }
+
         match arguments.get(place) {
             Some(command) => {
                 let (before, behind) = (&arguments[..place], &arguments[place + 1..]);
@@ -94,7 +98,7 @@ impl Commands {
         }
     }
 
-    /// The command of arguments that were read.
+    /// Returns the subcommand that the parsed arguments name.
     fn command(&self, parsed: &Arguments) -> Option<&'static Command> {
         self.all.iter().find(|command| Some(command.name) == parsed.command.as_deref())
     }
@@ -102,16 +106,16 @@ impl Commands {
     /// Finds a command by its name or a unique prefix.
     fn find(&self, word: &str) -> Result<&'static Command> {
         let names: Vec<&str> = self.all.iter().map(|command| command.name).collect();
-        match named(word, &names) {
-            Named::One(place) => Ok(&self.all[place]),
-            Named::Several(names) => {
-                Err(self.mistake(None, &format!("ambiguous command: {word} could match {names}")))
+        match match_name(word, &names) {
+            NameMatch::One(place) => Ok(&self.all[place]),
+            NameMatch::Several(names) => {
+                Err(self.error(None, &format!("ambiguous command: {word} could match {names}")))
             }
-            Named::None => {
+            NameMatch::None => {
                 let quoted: Vec<_> = names.iter().map(|name| format!("'{name}'")).collect();
                 let text = format!("invalid choice: '{word}' (choose from {})", quoted.join(", "));
                 let hint = nearest(word, names).map(|name| format!("did you mean {name}?"));
-                Err(self.hinted_mistake(None, &text, hint))
+                Err(self.hinted_error(None, &text, hint))
             }
         }
     }
@@ -131,6 +135,7 @@ impl Commands {
                 items.extend([format!("{{{}}}", names.join(",")), "...".to_owned()]);
             }
         }
+
         let mut lines = vec![head];
         for item in items {
             let last = lines.last_mut().expect("the head");
@@ -149,13 +154,13 @@ impl Commands {
         self.tool.strip_prefix("kafka-").filter(|_| alone).unwrap_or(self.tool)
     }
 
-    fn mistake(&self, command: Option<&Command>, text: &str) -> Failure {
-        self.hinted_mistake(command, text, None)
+    fn error(&self, command: Option<&Command>, text: &str) -> Failure {
+        self.hinted_error(command, text, None)
     }
 
-    fn hinted_mistake(&self, command: Option<&Command>, text: &str, hint: Option<String>) -> Failure {
-        let said = justified(&format!("{}: error: {text}", self.name()));
-        Failure::Error(hinted(format!("{}\n{said}", self.usage(command)), hint))
+    fn hinted_error(&self, command: Option<&Command>, text: &str, hint: Option<String>) -> Failure {
+        let message = justified(&format!("{}: error: {text}", self.name()));
+        Failure::Error(hinted(format!("{}\n{message}", self.usage(command)), hint))
     }
 
     /// What help prints: for the command that was named, or for all.
@@ -163,7 +168,9 @@ impl Commands {
         let command = self.command(parsed);
         let rows = match command {
             Some(command) => command.flags.iter().map(row).collect(),
-            None => self.all.iter().map(|one| (one.name.to_owned(), one.about.to_owned())).collect(),
+            None => {
+                self.all.iter().map(|command| (command.name.to_owned(), command.about.to_owned())).collect()
+            }
         };
         let about = command.map_or(about, |command| command.about);
         format!("{}\n\n{about}\n\n{}", self.usage(command), columns(rows))
@@ -191,19 +198,19 @@ impl Command {
     }
 }
 
-/// A flag in a sentence: `--config/-c`.
+/// Formats a flag for an error message: `--config/-c`.
 fn shown(flag: &Flag) -> String {
     flag.letter.map_or_else(|| format!("--{}", flag.name), |letter| format!("--{}/-{letter}", flag.name))
 }
 
 /// The state of parsing a command's arguments.
-struct Reading<'a> {
+struct CommandParser<'a> {
     commands: &'a Commands,
     command: &'static Command,
     parsed: Arguments,
 }
 
-impl Reading<'_> {
+impl CommandParser<'_> {
     fn run(mut self, arguments: &[String]) -> Result<Arguments> {
         let mut rest = arguments;
         while let Some((first, after)) = rest.split_first() {
@@ -216,22 +223,23 @@ impl Reading<'_> {
             let Some(taken) = read else { return Ok(self.parsed.with("help", None)) };
             rest = &after[taken..];
         }
-        let alone = |flag: &Flag| self.command.exclusive == [flag.name];
+
+        let is_group_of_one = |flag: &Flag| self.command.exclusive == [flag.name];
         let mut missing: Vec<_> = self.command.flags.iter().collect();
-        missing.retain(|flag| (flag.required || alone(flag)) && !self.parsed.has(flag.name));
-        let Some(flag) = missing.into_iter().min_by_key(|flag| (alone(flag), flag.name)) else {
+        missing.retain(|flag| (flag.required || is_group_of_one(flag)) && !self.parsed.has(flag.name));
+        let Some(flag) = missing.into_iter().min_by_key(|flag| (is_group_of_one(flag), flag.name)) else {
             return Ok(self.parsed);
         };
         let what = if flag.required { "argument" } else { "one of the arguments" };
-        Err(self.mistake(&format!("{what} {} is required", shown(flag))))
+        Err(self.error(&format!("{what} {} is required", shown(flag))))
     }
 
-    fn mistake(&self, text: &str) -> Failure {
-        self.commands.mistake(Some(self.command), text)
+    fn error(&self, text: &str) -> Failure {
+        self.commands.error(Some(self.command), text)
     }
 
     fn unrecognized(&self, words: &str) -> Failure {
-        self.mistake(&format!("unrecognized arguments: '{words}'"))
+        self.error(&format!("unrecognized arguments: '{words}'"))
     }
 
     /// Parses `--name` or `--name=value`. Returns how many following arguments it consumed, or `None` for
@@ -242,24 +250,24 @@ impl Reading<'_> {
             None => (name, None),
         };
         let names: Vec<&str> = self.command.flags.iter().map(|flag| flag.name).chain(["help"]).collect();
-        match named(name, &names) {
-            Named::One(place) => match self.command.flags.get(place) {
+        match match_name(name, &names) {
+            NameMatch::One(place) => match self.command.flags.get(place) {
                 Some(flag) => self.set(flag, value, after).map(Some),
                 None => Ok(None),
             },
-            Named::Several(names) => {
+            NameMatch::Several(names) => {
                 let names = names.split(", ").map(|name| format!("--{name}")).collect::<Vec<_>>().join(", ");
-                Err(self.mistake(&format!("ambiguous option: --{name} could match {names}")))
+                Err(self.error(&format!("ambiguous option: --{name} could match {names}")))
             }
-            Named::None => {
+            NameMatch::None => {
                 let hint = nearest(name, names).map(|name| format!("did you mean --{name}?"));
                 let text = format!("unrecognized arguments: '{argument}'");
-                Err(self.commands.hinted_mistake(Some(self.command), &text, hint))
+                Err(self.commands.hinted_error(Some(self.command), &text, hint))
             }
         }
     }
 
-    /// Reads `-gs`, `-r 4.3`, `-r4.3` or `-r=4.3`.
+    /// Parses `-gs`, `-r 4.3`, `-r4.3` or `-r=4.3`. Returns the same as [`Self::long`].
     fn letters(&mut self, argument: &str, after: &[String]) -> Result<Option<usize>> {
         let mut letters = argument[1..].chars();
         while let Some(letter) = letters.next() {
@@ -280,19 +288,22 @@ impl Reading<'_> {
         Ok(Some(0))
     }
 
+    /// Stores a flag with its attached `value`, or else with the first argument of `after`. Returns how many arguments
+    /// of `after` it consumed.
     fn set(&mut self, flag: &'static Flag, value: Option<&str>, after: &[String]) -> Result<usize> {
         let group = self.command.exclusive;
         let other = group.iter().find(|name| **name != flag.name && self.parsed.has(name));
         if let Some(other) = other.filter(|_| group.contains(&flag.name)) {
-            let other = self.command.flags.iter().find(|one| one.name == *other).expect("of this command");
+            let other = self.command.flags.iter().find(|flag| flag.name == *other).expect("of this command");
             let text = format!("argument {}: not allowed with argument {}", shown(flag), shown(other));
-            return Err(self.mistake(&text));
+            return Err(self.error(&text));
         }
+
         let mut taken = 0;
         let value = match (flag.takes, value) {
             (Takes::Nothing, Some(value)) => {
                 let text = format!("argument {}: ignore implicit argument '{value}'", shown(flag));
-                return Err(self.mistake(&text));
+                return Err(self.error(&text));
             }
             (Takes::Nothing, None) => None,
             (_, Some(value)) => Some(value.to_owned()),
@@ -300,7 +311,7 @@ impl Reading<'_> {
                 taken = 1;
                 let next = after.first().filter(|next| !is_flag(next)).cloned();
                 let text = || format!("argument {}: expected one argument", shown(flag));
-                Some(next.ok_or_else(|| self.mistake(&text()))?)
+                Some(next.ok_or_else(|| self.error(&text()))?)
             }
         };
         self.parsed.values.entry(flag.name).or_default().push(value);
@@ -313,25 +324,25 @@ fn is_flag(word: &str) -> bool {
     word.strip_prefix('-').is_some_and(|rest| !rest.is_empty() && rest.parse::<u64>().is_err())
 }
 
-enum Named {
+enum NameMatch {
     One(usize),
-    /// Their names, sorted, separated by commas.
+    /// The names of all matches, sorted and separated by commas.
     Several(String),
     None,
 }
 
 /// Resolves a name or a unique prefix among `names`.
-fn named(name: &str, names: &[&str]) -> Named {
-    if let Some(place) = names.iter().position(|one| *one == name) {
-        return Named::One(place);
+fn match_name(name: &str, names: &[&str]) -> NameMatch {
+    if let Some(place) = names.iter().position(|candidate| *candidate == name) {
+        return NameMatch::One(place);
     }
     let begun = |place: &usize| !name.is_empty() && names[*place].starts_with(name);
     let mut begun: Vec<usize> = (0..names.len()).filter(begun).collect();
     begun.sort_by_key(|place| names[*place]);
     match begun[..] {
-        [] => Named::None,
-        [place] => Named::One(place),
-        _ => Named::Several(begun.iter().map(|place| names[*place]).collect::<Vec<_>>().join(", ")),
+        [] => NameMatch::None,
+        [place] => NameMatch::One(place),
+        _ => NameMatch::Several(begun.iter().map(|place| names[*place]).collect::<Vec<_>>().join(", ")),
     }
 }
 
@@ -350,6 +361,7 @@ fn justified(text: &str) -> String {
             line.push((spaced && !line.is_empty(), piece));
         }
     }
+
     let last = lines.len() - 1;
     let lines = lines.iter().enumerate().map(|(place, line)| filled(line, place < last));
     lines.collect::<Vec<_>>().join("\n")
@@ -374,18 +386,20 @@ fn pieces(text: &str) -> Vec<(bool, String)> {
     pieces
 }
 
-/// Joins the pieces of a line. When justifying, leftover spaces go in the middle.
+/// Joins the pieces of a line, and with `fill` stretches the line to [`WIDTH`]. Spaces that cannot be spread evenly go
+/// to the blanks in the middle.
 fn filled(line: &[(bool, String)], fill: bool) -> String {
     let width: usize = line.iter().map(|(spaced, piece)| usize::from(*spaced) + piece.chars().count()).sum();
     let blanks = line.iter().filter(|(spaced, _)| *spaced).count();
     let more = if fill { WIDTH.saturating_sub(width) } else { 0 };
-    let (each, left) = (more / blanks.max(1), more % blanks.max(1));
+    let (extra_per_blank, left) = (more / blanks.max(1), more % blanks.max(1));
     let wider = (blanks - left).div_ceil(2)..(blanks - left).div_ceil(2) + left;
+
     let mut text = String::new();
     let mut blank = 0;
     for (spaced, piece) in line {
         if *spaced {
-            let count = 1 + each + usize::from(wider.contains(&blank));
+            let count = 1 + extra_per_blank + usize::from(wider.contains(&blank));
             text.extend(std::iter::repeat_n(' ', count));
             blank += 1;
         }
