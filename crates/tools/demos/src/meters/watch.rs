@@ -82,9 +82,9 @@ mod tests {
 
     #[test]
     fn a_reading_survives_its_record() {
-        let one = reading(4_000_000_000, 2, 3);
-        assert_eq!(one.to_json(), r#"{"meter":4000000000,"round":2,"watts":3,"sent_us":9}"#);
-        assert_eq!(Reading::from_json(one.to_json().as_bytes()), Some(one));
+        let sent = reading(4_000_000_000, 2, 3);
+        assert_eq!(sent.to_json(), r#"{"meter":4000000000,"round":2,"watts":3,"sent_us":9}"#);
+        assert_eq!(Reading::from_json(sent.to_json().as_bytes()), Some(sent));
         assert_eq!(Reading::from_json(br#"{"meter":5000000000,"round":2,"watts":3,"sent_us":9}"#), None);
     }
 
