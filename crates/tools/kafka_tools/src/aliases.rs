@@ -13,10 +13,11 @@ const SERVER_SCRIPTS: [&str; 2] = ["kafka-server-start", "kafka-server-stop"];
 /// Existing links are replaced; any other file of the same name is left alone and is an error. Returns the links.
 ///
 /// # Errors
-/// When the directory or a link cannot be made.
+/// The directory or a link cannot be created.
 pub fn install_aliases(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let program = std::env::current_exe()?;
     std::fs::create_dir_all(directory)?;
+
     let mut made = Vec::new();
     let workers = WORKERS.iter().map(|(name, _)| name);
     let names = tools::all().map(|tool| &tool.name).chain(workers).chain(&SERVER_SCRIPTS);
@@ -35,7 +36,7 @@ pub fn install_aliases(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(made)
 }
 
-/// `install-aliases DIR`.
+/// Runs `install-aliases DIR`, and returns the exit code.
 pub(crate) fn run(arguments: &[String], console: &mut Console) -> u8 {
     let [directory] = arguments else {
         console.error(format_args!("install-aliases needs a directory: install-aliases DIR"));

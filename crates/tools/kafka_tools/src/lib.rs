@@ -1,7 +1,11 @@
 //! Kafka's command-line tools: their flags, their output, their exit codes.
 //!
-//! [`run`] takes a tool's name and arguments; `ottla kafka-topics …` and, through a symlink that [`install_aliases`]
-//! made, `kafka-topics.sh …` are the same call. One file per tool, each with the table of its flags.
+//! [`run`] takes a tool's name and arguments. `ottla kafka-topics …` is the same call as `kafka-topics.sh …` through a
+//! symlink that [`install_aliases`] made.
+//!
+//! Read `tools` first, which lists the tools. Each tool has one module below it, which begins with the table of its
+//! flags; `tools/broker_api_versions.rs` is a short example. The flag parser and the streams are in the crate
+//! `terminal`.
 //!
 //! Ottla's own commands are in `commands` and `demos`. [`cluster`], [`connect`] and [`demo`] forward to them.
 //!

@@ -38,7 +38,7 @@ impl Latencies {
         self.max_ms = self.max_ms.max(ms);
     }
 
-    /// Records counted.
+    /// Returns the number of records that were counted.
     pub(crate) fn count(&self) -> u64 {
         self.count
     }

@@ -9,7 +9,7 @@ use security::acl::{
 };
 
 use super::Tool;
-use super::exceptions::printed;
+use super::exceptions::java_exception;
 use crate::bootstrap_check::connect_as_told;
 use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
@@ -68,11 +68,13 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         .iter()
         .map(|resource| Ok((resource, acls(arguments, resource)?)))
         .collect::<Result<Vec<_>>>()?;
+
     let (principals, options) = (principals(arguments, "principal")?, client_options(arguments, console)?);
+
     block_on(async {
         let admin = connect_as_told(arguments, options, console).await?;
         let failure =
-            |error| Failure::Error(format!("Error while executing ACL command: {}", printed(&error)));
+            |error| Failure::Error(format!("Error while executing ACL command: {}", java_exception(&error)));
         if arguments.has("list") {
             return list(&admin, &resources, &principals, console).await.map_err(failure);
         }
@@ -90,6 +92,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Rejects combinations of flags that make no sense.
 fn check(arguments: &Arguments) -> Result<()> {
     let has = |flag| arguments.has(flag);
     if ["add", "remove", "list"].into_iter().filter(|flag| has(flag)).count() != 1 {
@@ -103,7 +106,9 @@ fn check(arguments: &Arguments) -> Result<()> {
     for role in ["producer", "consumer"] {
         arguments.exclude(role, &["operation", "deny-principal", "deny-host"])?;
     }
-    // Without a principal, --remove deletes every ACL of the resource, which these flags do not suggest.
+
+    // Without a principal, --remove deletes every ACL of the resource. A user who names an operation or a role does
+    // not expect that.
     let needs_principal =
         has("add") || (has("remove") && ["operation", "producer", "consumer"].into_iter().any(has));
     let problems = [
@@ -128,6 +133,7 @@ fn check(arguments: &Arguments) -> Result<()> {
     problems.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, message)| usage(message))
 }
 
+/// Returns the resources that the flags name.
 fn resources(arguments: &Arguments) -> Result<BTreeSet<Resource>> {
     let pattern = match PatternType::parse(arguments.get("resource-pattern-type").unwrap_or("literal")) {
         Some(pattern @ (PatternType::Any | PatternType::Match)) if arguments.has("add") => {
@@ -138,15 +144,19 @@ fn resources(arguments: &Arguments) -> Result<BTreeSet<Resource>> {
         Some(pattern) => pattern,
         None => return usage("--resource-pattern-type must be any, match, literal or prefixed."),
     };
+
     let named = RESOURCE_FLAGS.into_iter().flat_map(|(flag, kind)| {
         arguments.each(flag).map(move |name| (kind, name.trim().to_owned(), pattern))
     });
     let cluster = (arguments.has("cluster") || arguments.has("idempotent"))
         .then(|| (ResourceType::Cluster, CLUSTER.to_owned(), PatternType::Literal));
     let mut resources: BTreeSet<_> = named.chain(cluster).collect();
+
+    // With --producer or --consumer, a resource on which the role needs no operation is left out.
     resources.retain(|(kind, ..)| {
         role_operations(arguments, *kind).is_none_or(|operations| !operations.is_empty())
     });
+
     if resources.is_empty() && !arguments.has("list") {
         return usage(
             "You must provide at least one resource: --topic <topic> or --cluster or --group <group> or --delegation-token <Delegation Token ID>",
@@ -170,20 +180,23 @@ fn role_operations(arguments: &Arguments, kind: ResourceType) -> Option<Vec<Oper
         .then(|| chosen.iter().filter(|role| role.1 == kind).flat_map(|role| role.2).copied().collect())
 }
 
+/// Returns the ACLs that the flags describe for one resource: one for each principal, host and operation.
 fn acls(arguments: &Arguments, resource: &Resource) -> Result<BTreeSet<Acl>> {
     let kind = resource.0;
     let operation = |text| match Operation::parse(text)
-        .filter(|one| *one == Operation::All || kind.operations().contains(one))
+        .filter(|supported| *supported == Operation::All || kind.operations().contains(supported))
     {
         Some(operation) => Ok(operation),
         None => usage(format!(
             "ResourceType {kind} only supports operations [{}, ALL]",
-            kind.operations().iter().map(|one| one.name()).collect::<Vec<_>>().join(", ")
+            kind.operations().iter().map(|supported| supported.name()).collect::<Vec<_>>().join(", ")
         )),
     };
+
     let with_defaults = arguments.or("operation", "All").or("allow-host", WILDCARD).or("deny-host", WILDCARD);
     let operations = role_operations(arguments, kind)
         .map_or_else(|| with_defaults.each("operation").map(operation).collect(), Ok)?;
+
     let mut acls = BTreeSet::new();
     for (permission, principal_flag, host_flag) in [
         (PermissionType::Allow, "allow-principal", "allow-host"),
@@ -218,7 +231,7 @@ async fn add(
     acls: BTreeSet<Acl>,
     console: &mut Console,
 ) -> client::error::Result<()> {
-    let existing = admin.describe_acls(all_of(resource)).await?;
+    let existing = admin.describe_acls(filter_for_resource(resource)).await?;
     let (old, new): (Vec<_>, Vec<_>) = acls.into_iter().partition(|acl| existing.binary_search(acl).is_ok());
     for acl in &old {
         console.line(format_args!(
@@ -228,6 +241,7 @@ async fn add(
         ));
     }
     let Some(first) = new.first() else { return Ok(()) };
+
     let never_matches = |acl: &&Acl| {
         acl.host != WILDCARD
             && !acl.host.contains('/')
@@ -239,6 +253,7 @@ async fn add(
             acl.host
         ));
     }
+
     console.line(format_args!(
         "Adding ACLs for resource `{}`: \n {}",
         pattern(first.resource()),
@@ -247,6 +262,7 @@ async fn add(
     admin.create_acls(&new).await
 }
 
+/// Asks the user whether to remove the ACLs.
 fn confirm(
     (kind, name, pattern_type): &Resource,
     acls: &BTreeSet<Acl>,
@@ -280,8 +296,11 @@ async fn remove(
             (Some(acl.principal), Some(acl.host), acl.operation, acl.permission),
         )
     };
-    let filters =
-        if acls.is_empty() { vec![all_of(resource)] } else { acls.into_iter().map(exactly).collect() };
+    let filters = if acls.is_empty() {
+        vec![filter_for_resource(resource)]
+    } else {
+        acls.into_iter().map(exactly).collect()
+    };
     if admin.delete_acls(&filters).await? == 0 {
         console.error(format_args!("No ACL of {} {} matched.", resource.0, resource.1));
     }
@@ -295,18 +314,23 @@ async fn list(
     console: &mut Console,
 ) -> client::error::Result<()> {
     let mut found = BTreeSet::new();
-    for filter in resources.iter().map(all_of).chain(resources.is_empty().then(AclFilter::any)) {
+    for filter in resources.iter().map(filter_for_resource).chain(resources.is_empty().then(AclFilter::any)) {
         found.extend(admin.describe_acls(filter).await?);
     }
-    for principal in
-        principals.iter().map(|one| Some(one.to_string())).chain(principals.is_empty().then_some(None))
-    {
-        principal.iter().for_each(|principal| console.line(format_args!("ACLs for principal `{principal}`")));
+
+    let mut sections: Vec<_> = principals.iter().map(|principal| Some(principal.to_string())).collect();
+    if sections.is_empty() {
+        sections.push(None);
+    }
+    for principal in sections {
+        if let Some(principal) = &principal {
+            console.line(format_args!("ACLs for principal `{principal}`"));
+        }
         let acls: Vec<_> = found
             .iter()
             .filter(|acl| principal.as_ref().is_none_or(|principal| *principal == acl.principal))
             .collect();
-        for acls in acls.chunk_by(|one, next| one.resource() == next.resource()) {
+        for acls in acls.chunk_by(|acl, next| acl.resource() == next.resource()) {
             console.line(format_args!(
                 "Current ACLs for resource `{}`:\n{}",
                 pattern(acls[0].resource()),
@@ -317,7 +341,7 @@ async fn list(
     Ok(())
 }
 
-fn all_of((kind, name, pattern): &Resource) -> AclFilter {
+fn filter_for_resource((kind, name, pattern): &Resource) -> AclFilter {
     AclFilter::new((*kind, Some(name.clone()), *pattern), (None, None, Operation::Any, PermissionType::Any))
 }
 

@@ -50,7 +50,7 @@ pub(super) fn print(
     }
 }
 
-/// A line per api that either side knows, lowest key first.
+/// Returns a line for each API that the broker or the client knows, ordered by API key.
 fn lines(versions: &[ApiVersion]) -> Vec<String> {
     let mut rows: Vec<(i16, String)> = versions.iter().map(|row| (row.key.0, line(row))).collect();
     for api in ApiKey::all().iter().filter(|api| api.broker) {

@@ -13,7 +13,7 @@ use crate::flags::{Arguments, Flags, switch, value};
 
 const KIND: ResourceType = ResourceType::ClientMetrics;
 const ACTIONS: [&str; 4] = ["alter", "delete", "describe", "list"];
-/// Each flag of a subscription's content with the config that it sets.
+/// The flags that define a subscription, each with the config that it sets.
 const CONTENT: [(&str, &str); 3] = [("interval", "interval.ms"), ("match", "match"), ("metrics", "metrics")];
 
 pub(crate) const TOOL: Tool = Tool {
@@ -42,7 +42,7 @@ pub(crate) const TOOL: Tool = Tool {
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     check(arguments)?;
-    let done = carry_out(arguments, console);
+    let done = execute(arguments, console);
     done.map_err(|error| error.among_data("Error while executing client metrics command : ", console))
 }
 
@@ -54,6 +54,7 @@ fn check(arguments: &Arguments) -> Result<()> {
     arguments.exclude("delete", &content)?;
     arguments.exclude("describe", &content)?;
     arguments.exclude("list", &[&["name"], &content[..]].concat())?;
+
     if arguments.has("alter") && arguments.has("name") == arguments.has("generate-name") {
         return failed("One of --name or --generate-name must be specified with --alter.");
     }
@@ -67,7 +68,7 @@ fn check(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-fn carry_out(arguments: &Arguments, console: &mut Console) -> Result<()> {
+fn execute(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let options = client_options(arguments, console)?;
     block_on(async {
         let admin = connect(options, console).await?;

@@ -66,8 +66,10 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             "The option --include-fenced-brokers is only supported with --bootstrap-server option",
         );
     }
+
     let unregistered = arguments.parsed("id")?.map(NodeId);
     let options = client_options(arguments, console)?;
+
     let lines = block_on(async {
         let admin = connect_as_told(arguments, options, console).await?;
         Ok(match (arguments.command.as_deref(), unregistered) {
@@ -95,18 +97,20 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     Ok(())
 }
 
-/// Controllers have no state.
+/// Formats the endpoints as a table. The table of controllers has no column STATE.
 fn table(endpoints: &[Endpoint], of_controllers: bool) -> Vec<String> {
-    let hosts = endpoints.iter().map(|one| one.node.host.len()).max().unwrap_or(100);
-    let racks = endpoints.iter().filter_map(|one| Some(one.node.rack.as_ref()?.len())).max().unwrap_or(10);
+    let hosts = endpoints.iter().map(|endpoint| endpoint.node.host.len()).max().unwrap_or(100);
+    let racks =
+        endpoints.iter().filter_map(|endpoint| Some(endpoint.node.rack.as_ref()?.len())).max().unwrap_or(10);
     let row = |[id, host, port, rack, state, kind]: [&str; 6]| {
         let state = if of_controllers { String::new() } else { format!("{state:<10} ") };
         format!("{id:<10} {host:<hosts$} {port:<10} {rack:<racks$} {state}{kind:<15}")
     };
+
     let kind = if of_controllers { "controller" } else { "broker" };
     let rows = endpoints.iter().map(|Endpoint { node, is_fenced }| {
-        let (rack, state) =
-            (node.rack.as_deref().unwrap_or("null"), if *is_fenced { "fenced" } else { "unfenced" });
+        let rack = node.rack.as_deref().unwrap_or("null");
+        let state = if *is_fenced { "fenced" } else { "unfenced" };
         row([&node.id.to_string(), &node.host, &node.port.to_string(), rack, state, kind])
     });
     [row(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"])].into_iter().chain(rows).collect()

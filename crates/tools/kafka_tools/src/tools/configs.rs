@@ -11,7 +11,7 @@ use client::Admin;
 use client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceType};
 
 use super::Tool;
-use super::exceptions::printed;
+use super::exceptions::java_exception;
 use crate::bootstrap_check::connect_as_told;
 use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
@@ -65,6 +65,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         return usage("Command must include exactly one action: --describe, --alter");
     }
     arguments.exclude("describe", &["add-config", "delete-config"])?;
+
     if let Some(selection) = quotas::Selection::of(arguments)? {
         let (changes, options) = (changes::of(arguments)?, client_options(arguments, console)?);
         return block_on(async {
@@ -76,6 +77,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             }
         });
     }
+
     let entity = check(arguments)?;
     let changes = changes::of(arguments)?;
     let options = client_options(arguments, console)?;
@@ -84,12 +86,13 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         if arguments.has("describe") {
             describe(&admin, &entity, arguments.has("all"), console).await
         } else {
+            // The error message repeats the command line, unless that may hold a secret.
             let has_secret = changes.iter().any(|(name, _)| name.contains("ssl.") || name.contains("sasl."));
-            let within = format!(
+            let error_prefix = format!(
                 "Error while executing config command with args '{}'\n",
                 if has_secret { "[hidden]" } else { &arguments.line }
             );
-            alter(&admin, &entity, &changes, &within, console).await
+            alter(&admin, &entity, &changes, &error_prefix, console).await
         }
     })
 }
@@ -105,6 +108,7 @@ fn check(arguments: &Arguments) -> Result<Entity> {
         }
         return Ok(entity);
     }
+
     if entity.kind == ResourceType::Broker && entity.name.is_none() {
         return failed(
             "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips",
@@ -133,6 +137,7 @@ async fn describe(admin: &Admin, entity: &Entity, all: bool, console: &mut Conso
         console.line(format_args!("The {kind} '{name}' doesn't exist and doesn't have dynamic config."));
         return Ok(());
     }
+
     for name in names(admin, entity).await? {
         let plural = plural(entity.kind);
         if name.is_empty() {
@@ -153,7 +158,7 @@ fn line(entry: &ConfigEntry) -> String {
     let synonyms: Vec<String> = entry
         .synonyms
         .iter()
-        .map(|one| format!("{}:{}={}", one.source.name(), one.name, text(&one.value)))
+        .map(|synonym| format!("{}:{}={}", synonym.source.name(), synonym.name, text(&synonym.value)))
         .collect();
     format!(
         "  {}={} sensitive={} synonyms={{{}}}",
@@ -164,10 +169,10 @@ fn line(entry: &ConfigEntry) -> String {
     )
 }
 
-/// The entity's name, if it is a topic, broker or group that does not exist.
+/// Returns the entity's name if it names a topic, a broker or a group that does not exist.
 async fn missing<'a>(admin: &Admin, entity: &'a Entity) -> Result<Option<&'a str>> {
     let Some(name) = entity.name.as_deref().filter(|name| !name.is_empty()) else { return Ok(None) };
-    let is_there = match entity.kind {
+    let exists = match entity.kind {
         ResourceType::Topic => admin.list_topics(true).await?.iter().any(|topic| topic.as_ref() == name),
         ResourceType::Broker | ResourceType::BrokerLogger => {
             admin.describe_cluster().await?.brokers.iter().any(|broker| broker.id.to_string() == name)
@@ -178,10 +183,11 @@ async fn missing<'a>(admin: &Admin, entity: &'a Entity) -> Result<Option<&'a str
         },
         ResourceType::ClientMetrics => true,
     };
-    Ok((!is_there).then_some(name))
+    Ok((!exists).then_some(name))
 }
 
-/// The entity's name, or those of all of its kind.
+/// Returns the entity's name, or without one the names of all entities of its type. An empty name is the default of
+/// all brokers.
 async fn names(admin: &Admin, entity: &Entity) -> Result<Vec<String>> {
     if let Some(name) = &entity.name {
         return Ok(vec![name.clone()]);
@@ -217,7 +223,8 @@ async fn configured_groups(admin: &Admin) -> Result<Option<Vec<String>>> {
     }
 }
 
-/// The configs of one entity by name; without `all` only those that were set for just this entity.
+/// Returns the configs of one entity, sorted by name. Without `all`, only the configs that were set on this entity
+/// itself.
 async fn configs(
     admin: &Admin,
     kind: ResourceType,
@@ -226,7 +233,8 @@ async fn configs(
     synonyms: bool,
 ) -> Result<Vec<ConfigEntry>> {
     let described = admin.describe_config(kind, name, synonyms).await;
-    let mut entries = described.map_err(|error| Failure::Error(printed(&error)))?;
+    let mut entries = described.map_err(|error| Failure::Error(java_exception(&error)))?;
+
     let own = match kind {
         ResourceType::Topic => Some(ConfigSource::DynamicTopic),
         ResourceType::Broker if name.is_empty() => Some(ConfigSource::DynamicDefaultBroker),
@@ -244,7 +252,7 @@ async fn alter(
     admin: &Admin,
     entity: &Entity,
     changes: &[(String, ConfigChange)],
-    within: &str,
+    error_prefix: &str,
     console: &mut Console,
 ) -> Result<()> {
     let name = entity.name.as_deref().unwrap_or_default();
@@ -257,10 +265,11 @@ async fn alter(
             return failed(format!("Invalid broker logger(s): {}", invalid.join(",")));
         }
     }
+
     let altered = admin.alter_config(entity.kind, name, changes).await;
     let failure =
-        |error| with_config(format!("java.util.concurrent.ExecutionException: {}", printed(&error)));
-    altered.map_err(|error| Failure::Error(failure(error)).within(within))?;
+        |error| with_config(format!("java.util.concurrent.ExecutionException: {}", java_exception(&error)));
+    altered.map_err(|error| Failure::Error(failure(error)).within(error_prefix))?;
     if name.is_empty() {
         let plural = plural(entity.kind);
         console.line(format_args!("Completed updating default config for {plural} in the cluster."));

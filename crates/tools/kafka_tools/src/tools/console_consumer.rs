@@ -1,8 +1,7 @@
 //! `kafka-console-consumer`: records of topics to standard output.
 //!
-//! It consumes in a group (with a random id by default), or from one manually assigned partition. A consumer
-//! error or an expired `--timeout-ms` ends it with exit code 0; a record that cannot be formatted is a
-//! failure.
+//! The tool consumes in a group (with a random id by default), or from one manually assigned partition. A consumer
+//! error or an expired `--timeout-ms` ends the tool with exit code 0; a record that cannot be formatted is a failure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -68,7 +67,7 @@ pub(crate) const TOOL: Tool = Tool {
 /// The logger of Kafka's tool.
 const LOGGER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 
-/// What is read, and how it is printed.
+/// What the tool reads, and how it prints the records.
 struct Work {
     source: Source,
     skip_errors: bool,
@@ -78,12 +77,12 @@ struct Work {
 enum Source {
     Topic(String),
     Pattern(String),
-    Partition(TopicPartition, Begin),
+    Partition(TopicPartition, StartOffset),
 }
 
 /// Where a partition is read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Begin {
+enum StartOffset {
     Earliest,
     Latest,
     At(i64),
@@ -93,13 +92,15 @@ pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     check(arguments)?;
     let options = options(arguments, console)?;
     let work = work(arguments, console)?;
-    let alone = matches!(work.source, Source::Partition(..));
-    if !alone && arguments.has("bootstrap-server") && options.group.protocol == GroupProtocol::Classic {
+
+    let is_assigned = matches!(work.source, Source::Partition(..));
+    if !is_assigned && arguments.has("bootstrap-server") && options.group.protocol == GroupProtocol::Classic {
         console.error(format_args!(
             "The consumer rebalance protocol (KIP-848) is production-ready! Set group.protocol=consumer to try it out. See \
              https://kafka.apache.org/documentation/#consumer_rebalance_protocol"
         ));
     }
+
     let done = block_on(async { read(options, work, console).await });
     if arguments.has("enable-systest-events") {
         console.line(format_args!("shutdown_complete"));
@@ -129,11 +130,13 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Consu
     if group.is_some() && arguments.has("partition") {
         return usage("Options group and partition cannot be specified together.");
     }
+
     let mut options = Secured::from(ConsumerOptions::new(""));
     options.client.client_id = "console-consumer".to_owned();
     options.group.protocol = GroupProtocol::Classic;
     // A randomly named group does not commit offsets.
     options.group.enable_auto_commit = group.is_some();
+
     match common::last(&all, "auto.offset.reset") {
         Some(reset) if arguments.has("from-beginning") && reset != "earliest" => {
             return failed(format!(
@@ -143,6 +146,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Consu
         None if arguments.has("from-beginning") => options.auto_offset_reset = AutoOffsetReset::Earliest,
         _ => {}
     }
+
     all.extend(
         arguments.get("isolation-level").map(|level| ("isolation.level".to_owned(), level.to_owned())),
     );
@@ -155,7 +159,9 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Consu
 fn work(arguments: &Arguments, console: &mut Console) -> Result<Work> {
     let topic = arguments.get("topic").unwrap_or_default();
     let source = match (arguments.parsed("partition")?, arguments.get("include")) {
-        (Some(partition), _) => Source::Partition(TopicPartition::new(topic, partition), begin(arguments)?),
+        (Some(partition), _) => {
+            Source::Partition(TopicPartition::new(topic, partition), start_offset(arguments)?)
+        }
         (None, Some(pattern)) => Source::Pattern(pattern.to_owned()),
         (None, None) => Source::Topic(topic.to_owned()),
     };
@@ -163,15 +169,15 @@ fn work(arguments: &Arguments, console: &mut Console) -> Result<Work> {
     Ok(Work { source, skip_errors: arguments.has("skip-message-on-error"), printer })
 }
 
-fn begin(arguments: &Arguments) -> Result<Begin> {
+fn start_offset(arguments: &Arguments) -> Result<StartOffset> {
     let Some(text) = arguments.get("offset") else {
-        return Ok(if arguments.has("from-beginning") { Begin::Earliest } else { Begin::Latest });
+        return Ok(if arguments.has("from-beginning") { StartOffset::Earliest } else { StartOffset::Latest });
     };
     match text.to_lowercase().as_str() {
-        "earliest" => Ok(Begin::Earliest),
-        "latest" => Ok(Begin::Latest),
+        "earliest" => Ok(StartOffset::Earliest),
+        "latest" => Ok(StartOffset::Latest),
         number => match number.parse::<i64>() {
-            Ok(offset) if offset >= 0 => Ok(Begin::At(offset)),
+            Ok(offset) if offset >= 0 => Ok(StartOffset::At(offset)),
             _ => usage(format!(
                 "The provided offset value '{text}' is incorrect. Valid values are 'earliest', 'latest', or a \
                  non-negative long."
@@ -186,22 +192,25 @@ async fn read(mut options: Secured<ConsumerOptions>, mut work: Work, console: &m
         Ok(options.build().await?)
     });
     let Some(mut consumer) = connected.await? else { return Ok(()) };
+
     match &work.source {
         Source::Topic(topic) => consumer.subscribe([topic.as_str()])?,
         Source::Pattern(pattern) => consumer.subscribe_pattern(pattern)?,
-        Source::Partition(partition, begin) => {
+        Source::Partition(partition, start_offset) => {
             consumer.assign([partition.clone()])?;
-            match begin {
-                Begin::Earliest => consumer.seek_to_beginning(&[])?,
-                Begin::Latest => consumer.seek_to_end(&[])?,
-                Begin::At(offset) => consumer.seek(partition, Offset(*offset))?,
+            match start_offset {
+                StartOffset::Earliest => consumer.seek_to_beginning(&[])?,
+                StartOffset::Latest => consumer.seek_to_end(&[])?,
+                StartOffset::At(offset) => consumer.seek(partition, Offset(*offset))?,
             }
         }
     }
+
     let done = tokio::select! {
         done = print(&mut consumer, &mut work, console) => done,
         () = told_to_end() => Ok(()),
     };
+
     console.flush();
     // A failure to leave the group does not change the result.
     let _ = consumer.close().await;
@@ -214,10 +223,12 @@ async fn print(consumer: &mut Consumer, work: &mut Work, console: &mut Console) 
         let polled = consumer.poll(printer.timeout.unwrap_or(Duration::MAX)).await;
         let Some(records) = printer.polled(polled, console) else { break };
         let mut records = records.into_iter();
-        while let Some(record) = printer.wants_more().then(|| records.next()).flatten() {
+        while printer.wants_more()
+            && let Some(record) = records.next()
+        {
             printer.print((&record, None), work.skip_errors.then_some("skipping"), console)?;
         }
-        give_back(consumer, records)?;
+        seek_to_unprinted(consumer, records)?;
         if !printer.flush(console) {
             break;
         }
@@ -226,7 +237,7 @@ async fn print(consumer: &mut Consumer, work: &mut Work, console: &mut Console) 
 }
 
 /// Seeks back to the first unprinted records, so that the group resumes there.
-fn give_back(
+fn seek_to_unprinted(
     consumer: &mut Consumer,
     records: impl Iterator<Item = ConsumerRecord>,
 ) -> std::result::Result<(), Error> {

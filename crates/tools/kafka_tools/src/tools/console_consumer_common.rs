@@ -52,7 +52,8 @@ pub(super) const TIMED_OUT: &str = "org.apache.kafka.common.errors.TimeoutExcept
 /// Client configs in the order in which they apply.
 pub(super) type Configs = Vec<(String, String)>;
 
-/// A deprecated flag excludes its replacement. `config_flag` is the tool's deprecated name of `--command-config`.
+/// Refuses a deprecated flag together with its replacement. `config_flag` is the tool's deprecated name of
+/// `--command-config`.
 pub(super) fn check_deprecated(arguments: &Arguments, config_flag: &str) -> Result<()> {
     for (old, new) in [
         ("consumer-property", "command-property"),
@@ -70,6 +71,7 @@ pub(super) fn check_deprecated(arguments: &Arguments, config_flag: &str) -> Resu
 pub(super) fn configs(arguments: &Arguments, config_flag: &str) -> Result<(Configs, Option<String>)> {
     let files = properties(arguments, &[config_flag, "command-config"], &[])?;
     let single = properties(arguments, &[], &["consumer-property", "command-property"])?;
+
     let groups = [arguments.get("group"), last(&files, "group.id"), last(&single, "group.id")];
     let groups: BTreeSet<&str> = groups.into_iter().flatten().collect();
     if groups.len() > 1 {
@@ -80,6 +82,7 @@ pub(super) fn configs(arguments: &Arguments, config_flag: &str) -> Result<(Confi
             groups.join(", ")
         ));
     }
+
     let group = groups.first().map(|group| (*group).to_owned());
     let mut all = [files, single].concat();
     all.extend(
@@ -88,7 +91,7 @@ pub(super) fn configs(arguments: &Arguments, config_flag: &str) -> Result<(Confi
     Ok((all, group))
 }
 
-/// The value that applies.
+/// Returns the last value of a config, which is the one that applies.
 pub(super) fn last<'a>(configs: &'a Configs, name: &str) -> Option<&'a str> {
     configs.iter().rfind(|(known, _)| known == name).map(|(_, value)| value.as_str())
 }
@@ -116,7 +119,7 @@ impl Printer {
         self.max_messages.is_none_or(|limit| self.count < limit)
     }
 
-    /// Connects, but waits no longer for the cluster than for a record. `None` after a timeout, which it reports.
+    /// Connects, but waits no longer for the cluster than for a record. A timeout is reported, and returns `None`.
     pub(super) async fn connect<T>(
         &self,
         api_timeout: Duration,
@@ -132,7 +135,7 @@ impl Printer {
         }
     }
 
-    /// The records of a poll. `None` if it failed or timed out, which it reports.
+    /// Returns the records of a poll. A failed or empty poll is reported, and returns `None`.
     pub(super) fn polled<T>(
         &self,
         records: client::error::Result<Vec<T>>,
@@ -141,13 +144,13 @@ impl Printer {
         match records {
             Ok(records) if !records.is_empty() => return Some(records),
             Ok(_) => self.log_terminating(TIMED_OUT, console),
-            Err(error) => self.log_terminating(&super::exceptions::printed(&error), console),
+            Err(error) => self.log_terminating(&super::exceptions::java_exception(&error), console),
         }
         None
     }
 
-    /// Prints a record. One that cannot be formatted is an error, unless `on_error` says what happens to it instead, as in
-    /// `skipping`. Returns whether it was printed.
+    /// Prints a record, and returns whether it was printed. A record that cannot be formatted is an error, unless
+    /// `on_error` names what happens to it instead, such as `skipping`.
     pub(super) fn print(
         &mut self,
         (record, delivery_count): (&ConsumerRecord, Option<i16>),

@@ -7,7 +7,7 @@ use base::sync::Mutex;
 use client::{Producer, ProducerOptions, Secured};
 
 use super::Tool;
-use super::exceptions::printed;
+use super::exceptions::java_exception;
 use super::line_reader::LineReader;
 use super::schema_console::{Encoder, Schemas, format_of};
 use crate::bootstrap_check::reach;
@@ -83,6 +83,7 @@ pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             return usage(format!("Options --{new} and --{old} cannot be specified together."));
         }
     }
+
     let topic = arguments.get("topic").unwrap_or_default();
     if let Some(class) = arguments
         .get("line-reader")
@@ -90,6 +91,7 @@ pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     {
         return failed(format!("The line reader {class} is not supported; there is only {LINE_READER}."));
     }
+
     let mut reading = properties(arguments, &["reader-config"], &[])?;
     for flag in ["property", "reader-property"] {
         reading.extend(arguments.each(flag).map(split_property).collect::<Result<Vec<_>>>()?);
@@ -99,6 +101,7 @@ pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         Some(kind) => Schemas::new(&reading)?.encoder(kind, topic)?,
         None => Encoder::default(),
     };
+
     let mut options = options(arguments, console)?;
     block_on(async {
         reach(&mut options.client, console).await?;
@@ -114,6 +117,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Produ
     options.retries = 3;
     options.linger = Duration::from_millis(1000);
     options.client.client_id = "console-producer".to_owned();
+
     let mut all = properties(
         arguments,
         &["producer.config", "command-config"],
@@ -140,6 +144,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Produ
         let codec = arguments.get("compression-codec").unwrap_or("gzip");
         all.push(("compression.type".to_owned(), codec.to_owned()));
     }
+
     apply(&all, console, |name, value| options.set(name, value))?;
     Ok(options)
 }
@@ -162,21 +167,24 @@ async fn send_lines(
             producer.send(record).await?.await?;
             continue;
         }
-        let (told, topic) = (failures.clone(), record.topic.clone());
-        let lengths =
-            (record.key.as_ref().map(|key| key.len()), record.value.as_ref().map_or(0, |value| value.len()));
-        let key = lengths.0.map_or("null".to_owned(), |length| format!("{length} bytes"));
-        let what = format!("topic {topic} with key: {key}, value: {} bytes", lengths.1);
+
+        // The description is made now, because the producer takes the record.
+        let topic = &record.topic;
+        let key = record.key.as_ref().map_or("null".to_owned(), |key| format!("{} bytes", key.len()));
+        let value_bytes = record.value.as_ref().map_or(0, |value| value.len());
+        let what = format!("topic {topic} with key: {key}, value: {value_bytes} bytes");
         let refused = what.clone();
+        let delivery_failures = failures.clone();
         let delivered = move |result: client::error::Result<_>| {
             if let Err(error) = result {
-                told.add(what, &error);
+                delivery_failures.add(what, &error);
             }
         };
         if let Err(error) = producer.send_then(record, delivered).await {
             failures.add(refused, &error);
         }
     }
+
     producer.flush().await;
     failures.print(console);
     Ok(())
@@ -188,15 +196,15 @@ struct Failures(Arc<Mutex<Vec<(String, String)>>>);
 
 impl Failures {
     fn add(&self, what: String, error: &client::Error) {
-        self.0.lock().push((what, printed(error)));
+        self.0.lock().push((what, java_exception(error)));
     }
 
     /// Prints and clears the pending errors.
     fn print(&self, console: &mut Console) {
         let failures = std::mem::take(&mut *self.0.lock());
         for (what, error) in failures {
-            let who = "org.apache.kafka.clients.producer.internals.ErrorLoggingCallback";
-            console.log("ERROR", who, format_args!("Error when sending message to {what} with error:"));
+            let logger = "org.apache.kafka.clients.producer.internals.ErrorLoggingCallback";
+            console.log("ERROR", logger, format_args!("Error when sending message to {what} with error:"));
             console.error(format_args!("{error}"));
         }
     }

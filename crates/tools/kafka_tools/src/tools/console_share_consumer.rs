@@ -9,7 +9,7 @@ use client::{Secured, ShareConsumer, ShareConsumerOptions};
 
 use super::Tool;
 use super::console_consumer_common::{self as common, Printer};
-use super::exceptions::printed;
+use super::exceptions::java_exception;
 use crate::bootstrap_check::reach;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, told_to_end};
 use crate::console::Console;
@@ -55,12 +55,14 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         return usage("At most one of --reject and --release may be specified.");
     }
     common::check_deprecated(arguments, "consumer-config")?;
+
     let (configs, group) = common::configs(arguments, "consumer-config")?;
     let mut options =
         Secured::from(ShareConsumerOptions::new("", group.as_deref().unwrap_or(NAME)).client_id(NAME));
     apply(&configs, console, |name, value| options.set(name, value))?;
     options.acknowledgement_mode = AcknowledgementMode::Explicit;
     let mut printer = Printer::new(LOGGER, arguments, console)?;
+
     let done = block_on(async {
         let connected = printer.connect(options.client.api_timeout, console, async |console| {
             reach(&mut options.client, console).await?;
@@ -68,15 +70,17 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         });
         let Some(mut consumer) = connected.await? else { return Ok(()) };
         consumer.subscribe([topic])?;
+
         let done = tokio::select! {
             done = print(&mut consumer, &mut printer, arguments, console) => done,
             () = told_to_end() => Ok(()),
         };
+
         if let Err(error) = consumer.close().await {
             console.log(
                 "WARN",
                 LOGGER,
-                format_args!("The last records may be delivered again: {}", printed(&error)),
+                format_args!("The last records may be delivered again: {}", java_exception(&error)),
             );
         }
         printer.finish(done, console)
@@ -99,18 +103,25 @@ async fn print(
         _ => AcknowledgeType::Accept,
     };
     let on_error = arguments.has("reject-message-on-error").then_some("rejecting");
+
     while printer.wants_more() {
         let polled = consumer.poll(printer.timeout.unwrap_or(Duration::MAX)).await;
         let Some(records) = printer.polled(polled, console) else { break };
-        let (mut outcomes, mut done) = (Vec::new(), Ok(()));
+
+        let mut outcomes = Vec::new();
+        let mut done = Ok(());
         for record in &records {
             if !printer.wants_more() || done.is_err() {
                 break;
             }
-            let is_printed = printer.print((record, Some(record.delivery_count)), on_error, console);
-            done = is_printed
-                .map(|is_printed| outcomes.push(if is_printed { outcome } else { AcknowledgeType::Reject }));
+            match printer.print((record, Some(record.delivery_count)), on_error, console) {
+                Ok(true) => outcomes.push(outcome),
+                Ok(false) => outcomes.push(AcknowledgeType::Reject),
+                Err(error) => done = Err(error),
+            }
         }
+
+        // Records are acknowledged only after the flush, so that a closed output loses none.
         if !printer.flush(console) {
             return done;
         }

@@ -9,10 +9,12 @@ use client::Admin;
 use client::admin::{GroupState, GroupType};
 
 use super::Tool;
-use super::exceptions::printed;
+use super::exceptions::java_exception;
 use super::group_admin::reset::{self, Offsets, Reset, Scenario};
-use super::group_admin::{self, admin_options, chosen, flags, in_order, nested, offsets, print_error};
-use super::hash_order::walked_names;
+use super::group_admin::{
+    self, admin_options, chosen, execution_exception, flags, in_order, offsets, print_error,
+};
+use super::hash_order::names_in_hash_order;
 use super::table::padded;
 use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on};
@@ -85,7 +87,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         }
         return Ok(());
     }
-    match act(arguments, console) {
+
+    match execute(arguments, console) {
         Err(Failure::Error(text)) => {
             print_error(&format!("Executing consumer group command failed due to {text}"), console);
             Ok(())
@@ -105,6 +108,7 @@ fn check(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if arguments.has("delete-offsets") && !(arguments.has("group") && arguments.has("topic")) {
         return usage("Option [delete-offsets] takes the following options: [group], [topic]");
     }
+
     if arguments.has("reset-offsets") {
         flags::check_dry_run(arguments, false)?;
         if !arguments.has("dry-run") && !arguments.has("execute") {
@@ -117,6 +121,7 @@ fn check(arguments: &Arguments, console: &mut Console) -> Result<()> {
         flags::needs_one_of(arguments, "reset-offsets", &groups)?;
         flags::check_one_scenario(arguments)?;
     }
+
     arguments.exclude("group", &["all-groups", "list"])?;
     arguments.exclude("topic", &["list", "describe"])?;
     flags::check_one_action(
@@ -125,7 +130,7 @@ fn check(arguments: &Arguments, console: &mut Console) -> Result<()> {
     )
 }
 
-fn act(arguments: &Arguments, console: &mut Console) -> Result<()> {
+fn execute(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let options = admin_options(arguments, console)?;
     let scenario = Scenario::of(arguments)?;
     block_on(async {
@@ -137,6 +142,7 @@ fn act(arguments: &Arguments, console: &mut Console) -> Result<()> {
             let group = arguments.get("group").unwrap_or_default();
             return offsets::delete(&admin, group, offsets::named(arguments, "topic")?, console).await;
         }
+
         let groups = chosen(&admin, KIND, arguments).await?;
         if arguments.has("describe") {
             describe::run(&admin, &groups, arguments, console).await
@@ -156,14 +162,15 @@ async fn reset(
     arguments: &Arguments,
     console: &mut Console,
 ) -> Result<()> {
-    let names = walked_names(groups.iter().map(String::as_str));
+    let names = names_in_hash_order(groups.iter().map(String::as_str));
     let mut described = admin.describe_consumer_groups(&names).await;
+
     let mut resets = Vec::new();
     for group in names {
         let state = match described.remove(group).expect("each group has a result") {
             Ok(group) => group.state,
             Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => GroupState::Dead,
-            Err(error) => return Err(nested(&error)),
+            Err(error) => return Err(execution_exception(&error)),
         };
         let reset = Reset { admin, kind: KIND, group, scenario, arguments };
         let offsets = match reset.is_inactive(state, console) {
@@ -172,6 +179,7 @@ async fn reset(
         };
         resets.push((group, offsets));
     }
+
     if !reset::export(&resets, arguments, console) {
         reset::print(&resets, console);
     }
@@ -186,12 +194,14 @@ async fn list(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Re
         None => vec![GroupType::Classic, GroupType::Consumer],
     };
     let states = group_admin::states(arguments, &STATES)?;
+
     let groups = admin.list_consumer_groups(&states, &types).await;
-    let groups = in_order(groups.map_err(|error| Failure::Error(printed(&error)))?);
+    let groups = in_order(groups.map_err(|error| Failure::Error(java_exception(&error)))?);
     if !with_type && !with_state {
         groups.iter().for_each(|group| console.line(format_args!("{}", group.group_id)));
         return Ok(());
     }
+
     let width = groups.iter().map(|group| group.group_id.len()).max().unwrap_or(0).max(15) + 10;
     let mut line = |group: &str, group_type: &str, state: &str| {
         let mut cells = vec![(width, group)];
@@ -210,7 +220,7 @@ async fn list(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Re
 
 fn types(text: &str) -> Result<Vec<GroupType>> {
     let types: Vec<_> = text.split(',').map(|name| GroupType::parse(name.trim())).collect();
-    if types.iter().any(|one| ![GroupType::Classic, GroupType::Consumer].contains(one)) {
+    if types.iter().any(|group_type| ![GroupType::Classic, GroupType::Consumer].contains(group_type)) {
         return usage(format!("Invalid types list '{text}'. Valid types are: Consumer, Classic"));
     }
     Ok(types)

@@ -79,42 +79,43 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Consu
 
 /// The time spent without an assignment.
 #[derive(Debug)]
-struct Joining {
+struct RebalanceTime {
     partitions: BTreeSet<TopicPartition>,
     since: Instant,
-    /// For the whole run; `window` is for the current reporting window.
+    /// The time in the whole run.
     total: Duration,
+    /// The time in the current reporting window.
     window: Duration,
 }
 
 #[derive(Clone, Debug)]
-struct Listener(Arc<Mutex<Joining>>);
+struct Listener(Arc<Mutex<RebalanceTime>>);
 
 impl Listener {
-    fn with<T>(&self, then: impl FnOnce(&mut Joining) -> T) -> T {
+    fn with<T>(&self, then: impl FnOnce(&mut RebalanceTime) -> T) -> T {
         then(&mut self.0.lock())
     }
 }
 
 impl RebalanceListener for Listener {
     fn revoked<'a>(&'a mut self, _: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
-        self.with(|joining| {
-            joining.partitions.retain(|partition| !partitions.contains(partition));
-            if joining.partitions.is_empty() {
-                joining.since = Instant::now();
+        self.with(|rebalance_time| {
+            rebalance_time.partitions.retain(|partition| !partitions.contains(partition));
+            if rebalance_time.partitions.is_empty() {
+                rebalance_time.since = Instant::now();
             }
         });
         Box::pin(async { Ok(()) })
     }
 
     fn assigned<'a>(&'a mut self, _: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
-        self.with(|joining| {
-            if joining.partitions.is_empty() {
-                let elapsed = joining.since.elapsed();
-                joining.total += elapsed;
-                joining.window += elapsed;
+        self.with(|rebalance_time| {
+            if rebalance_time.partitions.is_empty() {
+                let elapsed = rebalance_time.since.elapsed();
+                rebalance_time.total += elapsed;
+                rebalance_time.window += elapsed;
             }
-            joining.partitions.extend(partitions.iter().cloned());
+            rebalance_time.partitions.extend(partitions.iter().cloned());
         });
         Box::pin(async { Ok(()) })
     }
@@ -133,19 +134,22 @@ async fn measure(
              fetch.MB.sec, fetch.nMsg.sec"
         ));
     }
+
     let mut consumer = options.build().await?;
     let (start, start_ms) = (Instant::now(), time::now_ms());
     let (partitions, total, window) = (BTreeSet::new(), Duration::ZERO, Duration::ZERO);
-    let joining = Listener(Arc::new(Mutex::new(Joining { partitions, since: start, total, window })));
-    consumer.on_rebalance(joining.clone())?;
+    let rebalance_time =
+        Listener(Arc::new(Mutex::new(RebalanceTime { partitions, since: start, total, window })));
+    consumer.on_rebalance(rebalance_time.clone())?;
     match arguments.get("topic") {
         Some(topic) => consumer.subscribe([topic])?,
         None => consumer.subscribe_pattern(arguments.get("include").unwrap_or_default())?,
     }
-    let read = read(&mut consumer, &work, (start, &joining), console).await?;
+
+    let read = read(&mut consumer, &work, (start, &rebalance_time), console).await?;
     if work.interval.is_none() {
         let elapsed = start.elapsed();
-        let joined = joining.with(|joining| joining.total);
+        let joined = rebalance_time.with(|rebalance_time| rebalance_time.total);
         let dates = [start_ms, time::now_ms()].map(|ms| work.date(ms));
         console.line(format_args!("{}, {}", dates.join(", "), columns(read, read, elapsed, joined)));
     }
@@ -157,7 +161,7 @@ async fn measure(
 async fn read(
     consumer: &mut Consumer,
     work: &Settings,
-    (start, joining): (Instant, &Listener),
+    (start, rebalance_time): (Instant, &Listener),
     console: &mut Console,
 ) -> Result<Read> {
     let bar = progress::bar(work.records, "records");
@@ -165,6 +169,7 @@ async fn read(
     let mut window = Read::default();
     let mut window_start = start;
     let mut waited_since = Instant::now();
+
     while total.records < work.records {
         let wait = work.interval.unwrap_or(work.timeout).min(work.timeout);
         let records = consumer.poll(wait).await?;
@@ -175,11 +180,13 @@ async fn read(
         if !records.is_empty() {
             waited_since = Instant::now();
         }
+
         records.iter().for_each(|record| total.add(record));
         bar.set_position(total.records);
+
         if let Some(interval) = work.interval.filter(|interval| window_start.elapsed() >= *interval) {
             let new = total.since(window);
-            let joined = joining.with(|joining| std::mem::take(&mut joining.window));
+            let joined = rebalance_time.with(|rebalance_time| std::mem::take(&mut rebalance_time.window));
             let line = columns(total, new, window_start.elapsed().max(interval), joined);
             bar.suspend(|| {
                 console.line(format_args!("{}, 0, {line}", work.date(time::now_ms())));
@@ -192,7 +199,7 @@ async fn read(
     Ok(total)
 }
 
-/// The columns after the times: what was read in all, and the rates of a window.
+/// Formats the columns after the times: the totals, and the rates of the window in which `new` was read.
 fn columns(total: Read, new: Read, elapsed: Duration, joined: Duration) -> String {
     let elapsed_ms = elapsed.as_millis() as f64;
     let fetch_ms = (elapsed.as_millis() - joined.as_millis().min(elapsed.as_millis())) as f64;

@@ -32,11 +32,9 @@ pub(crate) const TOOL: Tool = Tool {
 };
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
-    let [action] = ["create", "renew", "expire", "describe"]
-        .into_iter()
-        .filter(|flag| arguments.has(flag))
-        .collect::<Vec<_>>()[..]
-    else {
+    let actions: Vec<_> =
+        ["create", "renew", "expire", "describe"].into_iter().filter(|flag| arguments.has(flag)).collect();
+    let [action] = actions[..] else {
         return usage("Command must include exactly one action: --create, --renew, --expire or --describe");
     };
     arguments.exclude("create", &["hmac", "renew-time-period", "expiry-time-period"])?;
@@ -48,6 +46,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         "expire",
         &["max-life-time-period", "renew-time-period", "owner-principal", "renewer-principal"],
     )?;
+
     let (owners, renewers) =
         (principals(arguments, "owner-principal")?, principals(arguments, "renewer-principal")?);
     let period = |flag| arguments.parsed(flag).map(|ms| ms.unwrap_or(-1_i64));
@@ -55,6 +54,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         Some(Ok(hmac)) => Ok(hmac.into()),
         _ => failed(format!("--{action} needs the token's --hmac in base64.")),
     };
+
     let options = client_options(arguments, console)?;
     block_on(async {
         let admin = connect(options, console).await?;

@@ -7,7 +7,7 @@ use client::TopicPartition;
 use serde_json::Value;
 
 use super::Tool;
-use super::exceptions::printed;
+use super::exceptions::java_exception;
 use super::json::{document, number, partition};
 use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options, read_text};
@@ -37,6 +37,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         read_text(file).map_err(|error| Failure::Error(format!("Unable to read file {file}: {error}")))?;
     let before = parse(&text)?;
     let options = client_options(arguments, console)?;
+
     block_on(async {
         let admin = connect(options, console).await?;
         console.line(format_args!("Executing records delete operation"));
@@ -48,7 +49,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
                     console.line(format_args!("partition: {partition}\tlow_watermark: {start}"));
                 }
                 Err(error) => {
-                    console.line(format_args!("partition: {partition}\terror: {}", printed(&error)));
+                    console.line(format_args!("partition: {partition}\terror: {}", java_exception(&error)));
                 }
             }
         }
@@ -56,24 +57,25 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
-/// Reads the file: each partition once.
+/// Parses the offset file, which must name each partition only once.
 fn parse(text: &str) -> Result<BTreeMap<TopicPartition, Offset>> {
     let json = document(text)?;
     let Some(rows) = json.get("partitions").and_then(Value::as_array) else {
         return failed("Missing partitions field");
     };
+
     let mut before = BTreeMap::new();
-    let mut twice = Vec::new();
+    let mut duplicates = Vec::new();
     for row in rows {
         let partition = partition(row)?;
         if before.insert(partition.clone(), Offset(number(row, "offset")?)).is_some() {
-            twice.push(partition.to_string());
+            duplicates.push(partition.to_string());
         }
     }
-    if twice.is_empty() {
+    if duplicates.is_empty() {
         return Ok(before);
     }
-    failed(format!("Offset json file contains duplicate topic partitions: {}", twice.join(",")))
+    failed(format!("Offset json file contains duplicate topic partitions: {}", duplicates.join(",")))
 }
 
 #[cfg(test)]

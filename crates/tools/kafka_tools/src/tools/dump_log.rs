@@ -101,7 +101,7 @@ fn dump(file: &str, arguments: &Arguments, report: &mut Report, console: &mut Co
     }
 }
 
-/// How deep the flags ask to look into batches.
+/// Returns how much of each batch the flags ask to print.
 fn depth(arguments: &Arguments) -> Result<Depth> {
     let contents = Decoder::of(arguments)?;
     let deep = contents.is_some() || arguments.has("deep-iteration");
@@ -122,13 +122,14 @@ fn base_offset(path: &Path) -> Result<Offset> {
     }
 }
 
-/// Snapshots of the metadata log are batches; other files with that suffix are lists of offsets.
+/// Whether a `.checkpoint` file is a snapshot of the metadata log, which holds batches. Other files with that suffix
+/// are lists of offsets.
 fn is_snapshot(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     name == "bootstrap.checkpoint" || snapshot_id(name).is_some()
 }
 
-/// `00000000000000000007-0000000002.checkpoint`: end offset and epoch.
+/// Parses the end offset and the epoch from a name such as `00000000000000000007-0000000002.checkpoint`.
 fn snapshot_id(name: &str) -> Option<(u64, u32)> {
     let (offset, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
     Some((offset.parse().ok()?, epoch.parse().ok()?))
@@ -173,7 +174,7 @@ impl Fault {
     }
 }
 
-/// Lines by their fault.
+/// The lines about inconsistencies, by kind. The tool prints them after all files.
 #[derive(Default)]
 struct Report(BTreeMap<Fault, Vec<String>>);
 

@@ -54,7 +54,7 @@ struct Shape {
 }
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
-    let arguments = &named(arguments, console)?;
+    let arguments = &with_positional_as_flags(arguments, console)?;
     if let Some(flag) = POSITIONAL[1..5].iter().find(|flag| !arguments.has(flag)) {
         return usage(format!("Missing required argument \"[{flag}]\""));
     }
@@ -67,6 +67,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         return usage("Value for --num-records must be a positive integer.");
     };
     let shape = Shape::of(arguments)?;
+
     let (mut producer, mut consumer) =
         (Secured::from(ProducerOptions::new("")), Secured::from(ConsumerOptions::new("")));
     let mut configs = properties(arguments, &["command-config"], &[])?;
@@ -77,12 +78,14 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     ];
     configs.extend(fixed.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))));
     apply(&configs, console, |name, value| Ok(producer.set(name, value)? | consumer.set(name, value)?))?;
+
     let topic = arguments.get("topic").unwrap_or_default();
     block_on(async {
         reach(&mut producer.client, console).await?;
         consumer.client.bootstrap_servers.clone_from(&producer.client.bootstrap_servers);
         let (producer, mut consumer) = (producer.build().await?, consumer.build().await?);
         read_from_end(&mut consumer, topic, console).await?;
+
         let mut latencies = Vec::new();
         for number in 0..count {
             let record = shape.record(topic, number);
@@ -97,13 +100,14 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             }
             latencies.push(elapsed);
         }
+
         print_results(latencies, console);
         Ok(producer.close().await?)
     })
 }
 
 /// Converts positional arguments to flags.
-fn named(arguments: &Arguments, console: &mut Console) -> Result<Arguments> {
+fn with_positional_as_flags(arguments: &Arguments, console: &mut Console) -> Result<Arguments> {
     let words = &arguments.words;
     if words.is_empty() || POSITIONAL[..5].iter().any(|flag| arguments.has(flag)) {
         return Ok(arguments.clone());
@@ -115,12 +119,17 @@ fn named(arguments: &Arguments, console: &mut Console) -> Result<Arguments> {
             words.len()
         ));
     }
+
     console.line(format_args!(
         "WARNING: Positional argument usage is deprecated and will be removed in Apache Kafka 5.0. Please use named arguments \
          instead: --{}",
         POSITIONAL.join(", --")
     ));
-    Ok(POSITIONAL.iter().zip(words).fold(arguments.clone(), |all, (flag, word)| all.or(flag, word)))
+    let mut converted = arguments.clone();
+    for (flag, word) in POSITIONAL.iter().zip(words) {
+        converted = converted.or(flag, word);
+    }
+    Ok(converted)
 }
 
 impl Shape {
@@ -141,7 +150,7 @@ impl Shape {
         })
     }
 
-    /// Consecutive records differ, so that one is not mistaken for another.
+    /// Builds the record with this number. Consecutive records differ, so that one is not mistaken for another.
     fn record(&self, topic: &str, number: i32) -> Record {
         let filled = |size| Bytes::from(vec![b'A' + (number % 26) as u8; size]);
         let header = RecordHeader { key: filled(self.header_key), value: self.header_value.map(filled) };
@@ -163,6 +172,7 @@ async fn read_from_end(consumer: &mut Consumer, topic: &str, console: &mut Conso
             .await?
             .remove(0)?;
     }
+
     let partitions = consumer.partitions_of(topic).await?;
     consumer.assign(partitions.clone())?;
     consumer.seek_to_end(&[])?;
@@ -183,6 +193,7 @@ fn validate(sent: &Record, received: &[ConsumerRecord]) -> Result<()> {
             count => format!("Only one result was expected during this test. We found [{count}]"),
         });
     };
+
     for (part, read, sent) in [("value", &read.value, &sent.value), ("key", &read.key, &sent.key)] {
         if read != sent {
             return failed(format!(

@@ -3,15 +3,15 @@
 use base::error_code::ErrorCode;
 use client::Error;
 
-/// As Java prints the exception: its name and its message.
-pub(crate) fn printed(error: &Error) -> String {
+/// Formats an error as Java prints its exception: the class and the message.
+pub(crate) fn java_exception(error: &Error) -> String {
     match error {
         Error::Unavailable(_) | Error::Corrupt(_) | Error::Closed => error.to_string(),
         _ => format!("{}: {error}", class(error)),
     }
 }
 
-/// The exception that Java has for it.
+/// Returns the class of the Java exception for an error.
 pub(crate) fn class(error: &Error) -> String {
     let name = match error {
         Error::Refused { code, .. } => name(*code),
@@ -48,7 +48,7 @@ const NAMES: [(ErrorCode, &str); 19] = [
     (ErrorCode::INVALID_REGULAR_EXPRESSION, "InvalidRegularExpression"),
 ];
 
-/// The exception of an error code: most are named after it.
+/// Returns the simple name of the exception for an error code. Most exceptions are named after their code.
 fn name(code: ErrorCode) -> String {
     if let Some((_, name)) = NAMES.iter().find(|(known, _)| *known == code) {
         return (*name).to_owned();

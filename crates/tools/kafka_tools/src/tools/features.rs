@@ -1,4 +1,4 @@
-//! `kafka-features`: which features a cluster has at which levels, and changes those.
+//! `kafka-features`: shows and changes the feature levels of a cluster.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use metadata::features::{ALL, metadata_version_by_name, metadata_version_name};
 use metadata::image::METADATA_VERSION;
 
 use super::Tool;
-use super::exceptions::printed;
+use super::exceptions::java_exception;
 use super::storage::features as known;
 use crate::bootstrap_check::connect_as_told;
 use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
@@ -142,6 +142,7 @@ fn update(command: &str, arguments: &Arguments, console: &mut Console) -> Result
     if levels.is_empty() {
         return failed(format!("You must specify at least one feature to {command}"));
     }
+
     let is_dry = arguments.has("dry-run");
     let options = client_options(arguments, console)?;
     let outcome = block_on(async {
@@ -159,6 +160,7 @@ fn update(command: &str, arguments: &Arguments, console: &mut Console) -> Result
         }
         Ok(admin.update_features(&levels, upgrade_type, is_dry).await)
     })?;
+
     let is_disabled = command == "disable";
     let Err(error) = outcome else {
         let done = if is_dry { "can be" } else { "was" };
@@ -168,6 +170,7 @@ fn update(command: &str, arguments: &Arguments, console: &mut Console) -> Result
         }
         return Ok(());
     };
+
     let cannot = if is_dry { "Can not" } else { "Could not" };
     for (feature, level) in &levels {
         let what = if is_disabled {
@@ -175,12 +178,13 @@ fn update(command: &str, arguments: &Arguments, console: &mut Console) -> Result
         } else {
             format!("{command} {feature} to {level}")
         };
-        console.line(format_args!("{cannot} {what}. {}", printed(&error)));
+        console.line(format_args!("{cannot} {what}. {}", java_exception(&error)));
     }
     failed(format!("{0} out of {0} operation(s) failed.", levels.len()))
 }
 
-/// Unlike Kafka's tool, this keeps a script working when a later release starts new clusters at higher levels.
+/// Leaves the features out of an upgrade that are at a higher level already. Kafka's tool does not. Skipping them
+/// keeps a script working when a later release starts new clusters at higher levels.
 fn remove_exceeded(levels: &mut BTreeMap<String, i16>, features: &FeatureDescription, console: &mut Console) {
     for (feature, finalized) in &features.finalized {
         if levels.get(feature).is_some_and(|level| (1..*finalized).contains(level)) {
@@ -192,12 +196,13 @@ fn remove_exceeded(levels: &mut BTreeMap<String, i16>, features: &FeatureDescrip
     }
 }
 
-/// The levels that are asked for.
+/// Returns the level that the flags ask for, for each feature.
 fn levels(command: &str, arguments: &Arguments, console: &mut Console) -> Result<BTreeMap<String, i16>> {
     let (release, metadata) = (arguments.get("release-version"), arguments.get("metadata"));
     if release.is_some() && (metadata.is_some() || arguments.has("feature")) {
         return failed("Can not specify `release-version` with other feature flags.");
     }
+
     let by_name = |name: &str| {
         metadata_version_by_name(name)
             .ok_or_else(|| Failure::Error(format!("Unknown metadata.version '{name}'.")))

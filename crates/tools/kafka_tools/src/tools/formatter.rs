@@ -6,7 +6,7 @@ mod deserializer;
 use client::ConsumerRecord;
 use protocol::coordinator_record::CoordinatorLog;
 
-use super::records::coordinator::{self, NoRecord};
+use super::records::coordinator::{self, DecodeFailure};
 use super::records::framed;
 use super::records::mirror::MirrorRecord;
 use super::schema_console::{Schemas, format_of};
@@ -21,7 +21,7 @@ pub(super) enum Formatter {
     Columns(Box<Columns>),
     /// Columns of records with registered schemas.
     Registered(Box<(Columns, Schemas)>),
-    /// Records of a coordinator as JSON; only these types when there are any.
+    /// Records of a coordinator as JSON. The list selects record types; an empty list selects all.
     Coordinator(CoordinatorLog, &'static [i16]),
     /// Records about segments in remote storage.
     RemoteLogMetadata,
@@ -46,7 +46,7 @@ const FORMATTERS: [(&str, Formatter); 10] = [
 ];
 
 impl Formatter {
-    /// The formatter of a class's name.
+    /// Returns the formatter with this class name, which may be simple or qualified.
     ///
     /// # Errors
     /// The class is not supported.
@@ -101,8 +101,8 @@ fn coordinator_record(log: CoordinatorLog, types: &[i16], record: &ConsumerRecor
     let Some(key) = record.key.clone() else { return Ok(String::new()) };
     match coordinator::decode(log, key, record.value.clone()) {
         Ok(decoded) if types.is_empty() || types.contains(&decoded.record_type) => Ok(decoded.formatted()),
-        Ok(_) | Err(NoRecord::UnknownType(_)) => Ok(String::new()),
-        Err(NoRecord::Unreadable(why)) => Err(Failure::Error(format!(
+        Ok(_) | Err(DecodeFailure::UnknownType(_)) => Ok(String::new()),
+        Err(DecodeFailure::Unreadable(why)) => Err(Failure::Error(format!(
             "java.lang.RuntimeException: Could not read record at offset {} due to: {why}",
             record.offset
         ))),

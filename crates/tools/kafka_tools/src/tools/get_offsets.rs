@@ -45,6 +45,7 @@ fn offsets(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if arguments.has("topic-partitions") && (arguments.has("topic") || arguments.has("partitions")) {
         return failed("--topic-partitions cannot be used with --topic or --partitions");
     }
+
     let spec = spec(arguments.get("time").unwrap_or("latest"))?;
     let filters = match arguments.get("topic-partitions") {
         Some(rules) => of_rules(rules)?,
@@ -52,12 +53,14 @@ fn offsets(arguments: &Arguments, console: &mut Console) -> Result<()> {
     };
     let internal = !arguments.has("exclude-internal-topics");
     let options = client_options(arguments, console)?;
+
     block_on(async {
         let admin = connect(options, console).await?;
         let partitions = partitions(&admin, &filters, internal).await?;
         if partitions.is_empty() {
             return failed("Could not match any topic-partitions with the specified filters");
         }
+
         let asked: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
         let mut listed = admin.list_offsets(&asked).await?;
         for partition in partitions {
@@ -78,7 +81,7 @@ fn offsets(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
-/// What the filters allow, by topic and partition.
+/// Returns the partitions that the filters allow, sorted by topic and partition.
 async fn partitions(
     admin: &Admin,
     filters: &[PartitionFilter],

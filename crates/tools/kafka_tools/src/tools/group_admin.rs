@@ -11,8 +11,8 @@ use std::time::Duration;
 use client::admin::{GroupListing, GroupState, GroupType};
 use client::{Admin, Secured, TopicPartition};
 
-use super::exceptions::printed;
-use super::hash_order::{string_hash, walked, walked_names};
+use super::exceptions::java_exception;
+use super::hash_order::{in_hash_order, names_in_hash_order, string_hash};
 use super::table::{Width, table};
 use crate::configuration::client_options;
 use crate::console::Console;
@@ -43,9 +43,9 @@ pub(super) fn print_paragraph(lines: &[String], console: &mut Console) {
     print_lines(lines, console);
 }
 
-/// An error as Java prints it when it is the cause of another.
-pub(super) fn nested(error: &client::Error) -> Failure {
-    Failure::Error(format!("java.util.concurrent.ExecutionException: {}", printed(error)))
+/// Formats an error as Java prints it when it is the cause of an `ExecutionException`.
+pub(super) fn execution_exception(error: &client::Error) -> Failure {
+    Failure::Error(format!("java.util.concurrent.ExecutionException: {}", java_exception(error)))
 }
 
 /// Takes one group's result out of those of an admin call.
@@ -57,7 +57,7 @@ pub(super) fn or_missing(value: Option<impl ToString>) -> String {
     value.map_or_else(|| MISSING.to_owned(), |value| value.to_string())
 }
 
-/// `topic:0,1;other:2`; `None` without partitions.
+/// Formats partitions as `topic:0,1;other:2`. Returns `None` if there are none.
 pub(super) fn by_topic(partitions: &[TopicPartition]) -> Option<String> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for partition in partitions {
@@ -73,17 +73,18 @@ pub(super) fn by_topic(partitions: &[TopicPartition]) -> Option<String> {
     (!topics.is_empty()).then(|| topics.join(";"))
 }
 
+/// Sorts groups into the order in which Kafka's tools print them.
 pub(super) fn in_order(groups: Vec<GroupListing>) -> Vec<GroupListing> {
-    walked(groups, |group| string_hash(&group.group_id))
+    in_hash_order(groups, |group| string_hash(&group.group_id))
 }
 
-/// The groups of one type, in any of `states` if there are some.
+/// Lists the groups of one type. Unless `states` is empty, only the groups in one of those states.
 async fn listed(admin: &Admin, kind: GroupType, states: &[GroupState]) -> Result<Vec<GroupListing>> {
     let groups = match kind {
         GroupType::Consumer => admin.list_consumer_groups(states, &[GroupType::Classic, kind]).await,
         _ => admin.list_groups(states, &[kind]).await,
     };
-    groups.map(in_order).map_err(|error| nested(&error))
+    groups.map(in_order).map_err(|error| execution_exception(&error))
 }
 
 /// The groups that `--group` or `--all-groups` select.
@@ -105,7 +106,7 @@ pub(super) fn states(arguments: &Arguments, valid: &[GroupState]) -> Result<Vec<
     Ok(states)
 }
 
-/// `--list` for share and streams groups.
+/// Runs `--list` for share and streams groups.
 pub(super) async fn list(
     admin: &Admin,
     (kind, valid): (GroupType, &[GroupState]),
@@ -128,14 +129,15 @@ pub(super) async fn list(
     Ok(())
 }
 
-/// Why share or streams groups cannot be deleted, for those that cannot. DeleteGroups itself accepts groups of any type.
+/// Returns the share or streams groups that must not be deleted, each with the reason. The tool checks the type,
+/// because DeleteGroups itself accepts groups of any type.
 pub(super) async fn undeletable(
     admin: &Admin,
     kind: GroupType,
     groups: &[String],
 ) -> Result<HashMap<String, String>> {
     let known: HashMap<_, _> =
-        listed(admin, kind, &[]).await?.into_iter().map(|one| (one.group_id, one.state)).collect();
+        listed(admin, kind, &[]).await?.into_iter().map(|group| (group.group_id, group.state)).collect();
     let reason = |group: &String| match known.get(group) {
         None if kind == GroupType::Share => {
             Some(format!("java.lang.IllegalArgumentException: Group '{group}' is not a share group."))
@@ -162,11 +164,12 @@ pub(super) async fn delete<'a>(
     mut failures: HashMap<String, String>,
     console: &mut Console,
 ) -> Vec<&'a str> {
-    let groups = walked_names(groups.iter().map(String::as_str));
+    let groups = names_in_hash_order(groups.iter().map(String::as_str));
     let candidates: Vec<&str> =
         groups.iter().copied().filter(|group| !failures.contains_key(*group)).collect();
     let results = admin.delete_groups(&candidates).await.into_iter();
-    failures.extend(results.filter_map(|(group, result)| Some((group, printed(&result.err()?)))));
+    failures.extend(results.filter_map(|(group, result)| Some((group, java_exception(&result.err()?)))));
+
     let (failed, deleted): (Vec<&str>, Vec<&str>) =
         groups.iter().partition(|group| failures.contains_key(**group));
     let (noun, names) = (kind.to_string().to_lowercase(), quoted(&deleted));
@@ -174,6 +177,7 @@ pub(super) async fn delete<'a>(
         console.line(format_args!("Deletion of requested {noun} groups ({names}) was successful."));
         return deleted;
     }
+
     print_error(&format!("Deletion of some {noun} groups failed:"), console);
     for group in failed {
         console.line(format_args!("* Group '{group}' could not be deleted due to: {}", failures[group]));
@@ -185,7 +189,7 @@ pub(super) async fn delete<'a>(
     deleted
 }
 
-/// `'a', 'b'`.
+/// Formats group ids as `'a', 'b'`.
 pub(super) fn quoted(groups: &[&str]) -> String {
     groups.iter().map(|group| format!("'{group}'")).collect::<Vec<_>>().join(", ")
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::admin::{GroupListing, GroupType};
 
 use super::Tool;
-use super::hash_order::{string_hash, walked};
+use super::hash_order::{in_hash_order, string_hash};
 use super::table::padded;
 use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options};
@@ -48,6 +48,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         let others: Vec<&str> = filters.into_iter().filter(|other| *other != filter).collect();
         arguments.exclude(filter, &others)?;
     }
+
     let done = list(arguments, group_type, console);
     done.map_err(|error| error.among_data("Error while executing groups command : ", console))
 }
@@ -59,7 +60,8 @@ fn list(arguments: &Arguments, group_type: Option<GroupType>, console: &mut Cons
         let admin = connect(options, console).await?;
         Ok(admin.list_groups(&[], &[]).await?)
     })?;
-    let mut groups = walked(groups, |group| string_hash(&group.group_id));
+
+    let mut groups = in_hash_order(groups, |group| string_hash(&group.group_id));
     let protocol = arguments.get("protocol");
     let has = |group: &GroupListing, wanted| group.group_type == Some(wanted);
     groups.retain(|group| {
@@ -71,13 +73,14 @@ fn list(arguments: &Arguments, group_type: Option<GroupType>, console: &mut Cons
                 || has(group, GroupType::Consumer)
                 || ["", "consumer"].contains(&group.protocol_type.as_str()))
     });
+
     print(groups, console);
     Ok(())
 }
 
 fn print(groups: Vec<GroupListing>, console: &mut Console) {
     let row = |group: GroupListing| {
-        let group_type = group.group_type.map(|one| one.to_string()).unwrap_or_default();
+        let group_type = group.group_type.map(|group_type| group_type.to_string()).unwrap_or_default();
         [group.group_id, group_type, group.protocol_type]
     };
     let rows: Vec<[String; 3]> = groups.into_iter().map(row).collect();
@@ -86,7 +89,7 @@ fn print(groups: Vec<GroupListing>, console: &mut Console) {
     console.line(format_args!("{}", padded(&head)));
     for row in rows {
         let cells = row.each_ref().map(|cell| (width, cell.as_str()));
-        // Kafka's lines end with one blank more than their head.
+        // Kafka's rows end with one blank more than the header.
         console.line(format_args!("{} ", padded(&cells)));
     }
 }

@@ -5,9 +5,12 @@
 
 use client::TopicPartition;
 
-/// Returns the items in the iteration order of a `HashMap` filled in this order. Of equal items the last is
+/// Returns the items in the iteration order of a Java `HashMap` that was filled with them. Of equal items, the last is
 /// kept.
-pub(crate) fn walked<T: PartialEq>(items: impl IntoIterator<Item = T>, hash: impl Fn(&T) -> i32) -> Vec<T> {
+pub(crate) fn in_hash_order<T: PartialEq>(
+    items: impl IntoIterator<Item = T>,
+    hash: impl Fn(&T) -> i32,
+) -> Vec<T> {
     let mut all: Vec<T> = Vec::new();
     for item in items {
         match all.iter_mut().find(|known| **known == item) {
@@ -15,6 +18,7 @@ pub(crate) fn walked<T: PartialEq>(items: impl IntoIterator<Item = T>, hash: imp
             None => all.push(item),
         }
     }
+
     // The table doubles above a load factor of 0.75. A bucket keeps insertion order.
     let mut slots: u32 = 16;
     while all.len() > (slots / 4 * 3) as usize {
@@ -27,22 +31,24 @@ pub(crate) fn walked<T: PartialEq>(items: impl IntoIterator<Item = T>, hash: imp
     all
 }
 
-/// Names as keys of a `HashMap`.
-pub(crate) fn walked_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
-    walked(names, |name| string_hash(name))
+/// Returns the names in the iteration order of a Java `HashMap`.
+pub(crate) fn names_in_hash_order<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
+    in_hash_order(names, |name| string_hash(name))
 }
 
-/// Partitions as keys of a `HashMap`.
-pub(crate) fn walked_partitions(partitions: impl IntoIterator<Item = TopicPartition>) -> Vec<TopicPartition> {
-    walked(partitions, partition_hash)
+/// Returns the partitions in the iteration order of a Java `HashMap`.
+pub(crate) fn partitions_in_hash_order(
+    partitions: impl IntoIterator<Item = TopicPartition>,
+) -> Vec<TopicPartition> {
+    in_hash_order(partitions, partition_hash)
 }
 
-/// `String.hashCode`: over UTF-16.
+/// Computes Java's `String.hashCode`, which is defined over UTF-16.
 pub(crate) fn string_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
-/// `TopicPartition.hashCode`.
+/// Computes Kafka's `TopicPartition.hashCode`.
 fn partition_hash(partition: &TopicPartition) -> i32 {
     31i32.wrapping_add(partition.partition.0).wrapping_mul(31).wrapping_add(string_hash(&partition.topic))
 }
@@ -56,6 +62,6 @@ mod tests {
     fn names_stand_where_java_puts_them() {
         let names = ["gone", "gone.new", "live-classic", "live-new", "static", "static-new", "mixed", "gone"];
         let expect = ["live-new", "static", "gone.new", "static-new", "mixed", "live-classic", "gone"];
-        assert_eq!(walked_names(names), expect);
+        assert_eq!(names_in_hash_order(names), expect);
     }
 }

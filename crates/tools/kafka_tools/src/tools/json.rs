@@ -20,14 +20,14 @@ pub(super) fn field<'a>(row: &'a Value, name: &str) -> Result<&'a Value> {
     row.get(name).ok_or_else(|| Failure::Error(format!("No such field exists: `{name}` in {row}")))
 }
 
-/// A field with a whole number.
+/// Returns a required field that holds an integer.
 pub(super) fn number(row: &Value, name: &str) -> Result<i64> {
     let value = field(row, name)?;
     whole(value)
         .ok_or_else(|| Failure::Error(format!("The {name} is {value} in {row}, which is not a whole number")))
 }
 
-/// The fields `topic` and `partition`.
+/// Returns the partition that the fields `topic` and `partition` name.
 pub(super) fn partition(row: &Value) -> Result<TopicPartition> {
     let topic = field(row, "topic")?;
     let topic = topic

@@ -7,7 +7,7 @@ use client::admin::{ElectionType, is_not_needed};
 use serde_json::Value;
 
 use super::Tool;
-use super::exceptions::printed;
+use super::exceptions::java_exception;
 use super::json::partition;
 use crate::bootstrap_check::connect;
 use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options, read_text, say_replaced};
@@ -53,32 +53,36 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         }
         None => return failed("Missing required option(s): election-type"),
     };
+
     let wanted = wanted(arguments)?;
     say_replaced("admin.config", arguments, console);
     let options = client_options(arguments, console)?;
     block_on(async {
         let admin = connect(options, console).await?;
         let results = admin.elect_leaders(election, wanted.as_deref()).await?;
+
         let (elected, others): (Vec<_>, Vec<_>) = results.into_iter().partition(|(_, result)| result.is_ok());
         let error = |result: client::error::Result<()>| result.expect_err("those without are elected");
         let others = others.into_iter().map(|(partition, result)| (partition, error(result)));
-        let (had, failures): (Vec<_>, Vec<_>) = others.partition(|(_, error)| is_not_needed(error));
+        let (not_needed, failures): (Vec<_>, Vec<_>) = others.partition(|(_, error)| is_not_needed(error));
+
         if !elected.is_empty() {
             let partitions = join(elected.iter().map(|(partition, _)| partition));
             console.line(format_args!(
                 "Successfully completed leader election ({name}) for partitions {partitions}"
             ));
         }
-        if !had.is_empty() {
-            let partitions = join(had.iter().map(|(partition, _)| partition));
+        if !not_needed.is_empty() {
+            let partitions = join(not_needed.iter().map(|(partition, _)| partition));
             console.line(format_args!("Valid replica already elected for partitions {partitions}"));
         }
         for (partition, error) in &failures {
-            let error = printed(error);
+            let error = java_exception(error);
             console.line(format_args!(
                 "Error completing leader election ({name}) for partition: {partition}: {error}"
             ));
         }
+
         match failures.len() {
             0 => Ok(()),
             count => failed(format!("{count} replica(s) could not be elected")),
@@ -90,12 +94,13 @@ fn join<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> String {
     partitions.map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// The partitions that the arguments name in one of three ways; `None`: all.
+/// Returns the partitions that the arguments name in one of three ways, or `None` for all partitions.
 fn wanted(arguments: &Arguments) -> Result<Option<Vec<TopicPartition>>> {
     let ways = ["topic", "all-topic-partitions", "path-to-json-file"];
     if ways.iter().filter(|way| arguments.has(way)).count() != 1 {
         return failed(format!("One and only one of the following options is required: {}", ways.join(", ")));
     }
+
     match (arguments.get("topic"), arguments.parsed::<i32>("partition")?, arguments.get("path-to-json-file"))
     {
         (Some(topic), Some(index), _) => Ok(Some(vec![TopicPartition::new(topic, index)])),

@@ -1,4 +1,4 @@
-//! Lines of text as records: `[headers<TAB>][key<TAB>]value`. Pure.
+//! Parses lines of text into records: `[headers<TAB>][key<TAB>]value`. No I/O.
 
 use bytes::Bytes;
 use client::{Record, RecordHeader};
@@ -21,6 +21,8 @@ pub(super) struct LineReader {
 }
 
 impl LineReader {
+    /// Reads the properties of the line reader.
+    ///
     /// # Errors
     /// The null marker and the separators are not distinct.
     pub(super) fn new(topic: &str, properties: &[(String, String)]) -> Result<Self> {
@@ -36,23 +38,25 @@ impl LineReader {
             ignore_error: false,
             line_number: 0,
         };
+
         for (name, value) in properties {
-            let truth = value.trim().eq_ignore_ascii_case("true");
+            let is_true = value.trim().eq_ignore_ascii_case("true");
             let bytes = value.as_bytes().to_vec();
             match name.as_str() {
                 "topic" => reader.topic = value.clone(),
-                "parse.key" => reader.parse_key = truth,
-                "parse.headers" => reader.parse_headers = truth,
+                "parse.key" => reader.parse_key = is_true,
+                "parse.headers" => reader.parse_headers = is_true,
                 "key.separator" => reader.key_separator = bytes,
                 "headers.delimiter" => reader.headers_delimiter = bytes,
                 "headers.separator" => reader.headers_separator = bytes,
                 "headers.key.separator" => reader.headers_key_separator = bytes,
                 "null.marker" => reader.null_marker = Some(bytes),
-                "ignore.error" => reader.ignore_error = truth,
+                "ignore.error" => reader.ignore_error = is_true,
                 // Other readers' properties.
                 _ => {}
             }
         }
+
         reader.check()?;
         Ok(reader)
     }
@@ -68,6 +72,7 @@ impl LineReader {
                 return failed(format!("{name} and {other} may not be equal"));
             }
         }
+
         let marker = self.null_marker.as_ref();
         let mut marked = separators.into_iter().chain([("key.separator", &self.key_separator)]);
         match marked.find(|(_, separator)| marker == Some(separator)) {
@@ -76,7 +81,7 @@ impl LineReader {
         }
     }
 
-    /// The record of the next line.
+    /// Parses the next line into a record.
     ///
     /// # Errors
     /// A line without a separator that it should have, unless `ignore.error` is set.
@@ -86,6 +91,7 @@ impl LineReader {
         let (headers, rest) =
             self.part(self.parse_headers, line.clone(), &self.headers_delimiter, "headers delimiter", &line)?;
         let (key, value) = self.part(self.parse_key, rest, &self.key_separator, "key separator", &line)?;
+
         let mut record = Record::new(self.topic.as_str());
         record.key = key.and_then(|key| self.unless_null(key));
         record.value = self.unless_null(value);

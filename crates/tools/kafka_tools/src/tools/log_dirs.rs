@@ -33,6 +33,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let wanted = brokers(arguments.get("broker-list").unwrap_or_default())?;
     let topics: BTreeSet<&str> = entries(arguments.get("topic-list").unwrap_or_default()).collect();
     let options = client_options(arguments, console)?;
+
     block_on(async {
         let admin = connect(options, console).await?;
         let cluster: BTreeSet<NodeId> =
@@ -45,6 +46,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
                 ids(cluster)
             ));
         }
+
         let asked = if wanted.is_empty() { cluster } else { wanted };
         console.line(format_args!("Querying brokers for log directories information"));
         let mut brokers = Vec::new();
@@ -52,6 +54,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             let dirs = admin.describe_log_dirs(*node).await?;
             brokers.push((*node, dirs));
         }
+
         console.line(format_args!("Received log directory information from brokers {}", ids(asked)));
         console.line(format_args!("{}", page(&brokers, &topics)));
         Ok(())

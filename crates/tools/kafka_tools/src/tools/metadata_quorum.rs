@@ -95,11 +95,13 @@ fn describe(arguments: &Arguments, console: &mut Console) -> Result<()> {
         }
         _ => {}
     }
+
     let options = client_options(arguments, console)?;
     let (quorum, cluster_id) = block_on(async {
         let admin: Admin = connect_as_told(arguments, options, console).await?;
         Ok((admin.describe_quorum().await?, admin.describe_cluster().await?.cluster_id))
     })?;
+
     if replication {
         let heads = [
             "NodeId",
@@ -120,7 +122,8 @@ fn describe(arguments: &Arguments, console: &mut Console) -> Result<()> {
 
 /// Returns the rows of the leader, the other voters and the observers, in that order.
 fn rows(quorum: &QuorumDescription, now_ms: Option<i64>) -> Vec<Vec<String>> {
-    let end = quorum.voters.iter().find(|one| one.id == quorum.leader).map_or(0, |leader| leader.log_end.0);
+    let end =
+        quorum.voters.iter().find(|voter| voter.id == quorum.leader).map_or(0, |leader| leader.log_end.0);
     let time = |at: Option<i64>| match (now_ms, at) {
         (Some(now), Some(at)) => format!("{} ms ago", now - at),
         (_, at) => at.unwrap_or(-1).to_string(),
@@ -136,23 +139,26 @@ fn rows(quorum: &QuorumDescription, now_ms: Option<i64>) -> Vec<Vec<String>> {
             status.to_owned(),
         ]
     };
-    let (leader, followers): (Vec<_>, Vec<_>) = quorum.voters.iter().partition(|one| one.id == quorum.leader);
-    let leader = leader.into_iter().map(|one| row(one, "Leader"));
-    let followers = followers.into_iter().map(|one| row(one, "Follower"));
-    leader.chain(followers).chain(quorum.observers.iter().map(|one| row(one, "Observer"))).collect()
+
+    let (leader, followers): (Vec<_>, Vec<_>) =
+        quorum.voters.iter().partition(|voter| voter.id == quorum.leader);
+    let leader = leader.into_iter().map(|voter| row(voter, "Leader"));
+    let followers = followers.into_iter().map(|voter| row(voter, "Follower"));
+    leader.chain(followers).chain(quorum.observers.iter().map(|observer| row(observer, "Observer"))).collect()
 }
 
 fn summary(quorum: &QuorumDescription, cluster_id: &str) -> String {
-    let leader = quorum.voters.iter().find(|one| one.id == quorum.leader);
-    let slowest = quorum.voters.iter().min_by_key(|one| one.log_end);
+    let leader = quorum.voters.iter().find(|voter| voter.id == quorum.leader);
+    let slowest = quorum.voters.iter().min_by_key(|voter| voter.log_end);
     let lag = leader.zip(slowest).map_or(0, |(leader, slowest)| leader.log_end.0 - slowest.log_end.0);
-    // How long ago the slowest follower was last caught up.
-    let caught_up = |replica: Option<&QuorumReplica>| replica.and_then(|one| one.last_caught_up_ms);
+    // The lag in time is how much earlier than the leader the slowest voter was last caught up.
+    let caught_up = |replica: Option<&QuorumReplica>| replica.and_then(|replica| replica.last_caught_up_ms);
     let lag_ms = match (caught_up(leader), caught_up(slowest)) {
         _ if lag == 0 => 0,
         (Some(leader), Some(follower)) => leader - follower,
         _ => -1,
     };
+
     let list = |replicas: &[QuorumReplica]| {
         let replicas: Vec<_> = replicas.iter().map(replica).collect();
         format!("[{}]", replicas.join(", "))
@@ -175,7 +181,8 @@ CurrentObservers:       {}",
 }
 
 fn replica(replica: &QuorumReplica) -> String {
-    let endpoints: Vec<_> = replica.endpoints.iter().map(|one| format!("\"{}\"", address(one))).collect();
+    let endpoints: Vec<_> =
+        replica.endpoints.iter().map(|endpoint| format!("\"{}\"", address(endpoint))).collect();
     let directory = match replica.directory == DirectoryId::MIGRATING {
         true => String::new(),
         false => format!(", \"directoryId\": \"{}\"", replica.directory),
@@ -209,27 +216,31 @@ impl Controller {
             let value = given.iter().rev().find(|(known, _)| known == name).map(|(_, value)| value.trim());
             value.filter(|value| !value.is_empty())
         };
-        let doubt = |what: &str| format!("{what} Is this a valid controller configuration file?");
+        let invalid_file = |what: &str| format!("{what} Is this a valid controller configuration file?");
+
         let Some(id) = get("node.id").and_then(|id| id.parse::<i32>().ok()) else {
-            return failed(doubt("node.id not found in configuration file."));
+            return failed(invalid_file("node.id not found in configuration file."));
         };
         if id < 0 {
-            return failed(doubt("node.id was negative in configuration file."));
+            return failed(invalid_file("node.id was negative in configuration file."));
         }
         if !get("process.roles").unwrap_or_default().split(',').any(|role| role.trim() == "controller") {
-            return failed(doubt("process.roles did not contain 'controller' in configuration file."));
+            return failed(invalid_file("process.roles did not contain 'controller' in configuration file."));
         }
+
         let dirs = get("metadata.log.dir").or_else(|| get("log.dirs")).or_else(|| get("log.dir"));
         let Some(dir) = dirs.and_then(|dirs| dirs.split(',').next()) else {
-            return failed(doubt("Neither metadata.log.dir nor log.dirs were found."));
+            return failed(invalid_file("Neither metadata.log.dir nor log.dirs were found."));
         };
+
         let Some(names) = get("controller.listener.names") else {
-            return failed(doubt("controller.listener.names was not found."));
+            return failed(invalid_file("controller.listener.names was not found."));
         };
         let listeners = get("advertised.listeners").into_iter().chain(get("listeners"));
         let listeners: Vec<&str> = listeners.flat_map(|all| all.split(',')).map(str::trim).collect();
         let endpoint = |name: &str| {
-            let found = listeners.iter().find_map(|one| one.strip_prefix(name)?.strip_prefix("://"));
+            let found =
+                listeners.iter().find_map(|listener| listener.strip_prefix(name)?.strip_prefix("://"));
             let (host, port) = found?.rsplit_once(':')?;
             let host = host.trim_start_matches('[').trim_end_matches(']');
             Some(QuorumEndpoint {
@@ -238,6 +249,7 @@ impl Controller {
                 port: port.parse().ok()?,
             })
         };
+
         let mut endpoints = Vec::new();
         for name in names.split(',').map(str::trim) {
             match endpoint(name) {
@@ -266,6 +278,7 @@ fn add(arguments: &Arguments, console: &mut Console) -> Result<()> {
         );
     };
     let Controller { id, directory, endpoints } = Controller::read(file)?;
+
     let is_dry = arguments.has("dry-run");
     if !is_dry {
         let options = client_options(arguments, console)?;
@@ -276,6 +289,7 @@ fn add(arguments: &Arguments, console: &mut Console) -> Result<()> {
                 .await?)
         })?;
     }
+
     let done = if is_dry { "DRY RUN of adding" } else { "Added" };
     let endpoints: Vec<_> = endpoints.iter().map(address).collect();
     let endpoints = endpoints.join(", ");
@@ -294,6 +308,7 @@ fn remove(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let Ok(directory) = text.parse::<Uuid>() else {
         return failed(format!("Failed to parse --controller-directory-id: {text}"));
     };
+
     let is_dry = arguments.has("dry-run");
     if !is_dry {
         let options = client_options(arguments, console)?;
@@ -302,8 +317,10 @@ fn remove(arguments: &Arguments, console: &mut Console) -> Result<()> {
             Ok(connect_as_told(arguments, options, console).await?.remove_voter(id, directory).await?)
         })?;
     }
+
     let done = if is_dry { "DRY RUN of removing " } else { "Removed " };
     console.line(format_args!("{done} KRaft controller {id} with directory id {directory}"));
+
     if arguments.has("unregister") {
         if !is_dry {
             let options = client_options(arguments, console)?;
@@ -313,8 +330,10 @@ fn remove(arguments: &Arguments, console: &mut Console) -> Result<()> {
                 let unregistered =
                     admin.cluster().retry("unregistering", || admin.unregister_controller(NodeId(id))).await;
                 unregistered.or_else(|error| {
-                failed(format!("Failed to unregister controller {id}: {error}. Retry with kafka-cluster unregister-controller --id {id}"))
-            })
+                    failed(format!(
+                        "Failed to unregister controller {id}: {error}. Retry with kafka-cluster unregister-controller --id {id}"
+                    ))
+                })
             })?;
         }
         let done = if is_dry { "DRY RUN of unregistering" } else { "Unregistered" };

@@ -42,12 +42,15 @@ pub(crate) const TOOL: Tool = Tool {
 };
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
-    let mut shell =
-        Shell { root: read(Path::new(arguments.get("snapshot").unwrap_or_default()))?, at: Vec::new() };
+    let mut shell = Shell {
+        root: read(Path::new(arguments.get("snapshot").unwrap_or_default()))?,
+        working_directory: Vec::new(),
+    };
     if !arguments.words.is_empty() {
         shell.command(&arguments.words, console);
         return Ok(());
     }
+
     loop {
         console.prompt(">> ");
         let line = console.read_line().map_err(|error| Failure::Error(error.to_string()))?;
@@ -65,6 +68,7 @@ fn read(path: &Path) -> Result<Node> {
     let unreadable =
         |error: &dyn std::fmt::Display| Failure::Error(format!("Error: {}: {error}", path.display()));
     let mut segment = Segment::open(path)?;
+
     let (mut state, mut at) = (State::new(Image::empty("")), WallTime(0));
     let mut decompressors = Decompressors::new();
     while let Some((_, bytes)) = segment.next(None).map_err(|error| unreadable(&error))? {
@@ -83,6 +87,7 @@ fn read(path: &Path) -> Result<Node> {
             state.replay(stamp, &record).map_err(|error| unreadable(&error))?;
         }
     }
+
     if segment.position == 0 {
         return failed(format!("Error: {} has no batch of records.", path.display()));
     }
@@ -92,7 +97,7 @@ fn read(path: &Path) -> Result<Node> {
 /// The tree and the working directory.
 struct Shell {
     root: Node,
-    at: Vec<String>,
+    working_directory: Vec<String>,
 }
 
 impl Shell {
@@ -104,8 +109,8 @@ impl Shell {
         match verb.as_str() {
             "exit" | "quit" => return true,
             "help" | "man" => console.line(format_args!("{HELP}")),
-            "pwd" => console.line(format_args!("/{}", self.at.join("/"))),
-            "cd" => self.go(targets.first().map_or("/", String::as_str), console),
+            "pwd" => console.line(format_args!("/{}", self.working_directory.join("/"))),
+            "cd" => self.change_directory(targets.first().map_or("/", String::as_str), console),
             "ls" => self.list(targets_or_here, console),
             "cat" | "tree" => targets.iter().for_each(|target| self.show(verb, target, console)),
             "find" => targets_or_here.iter().for_each(|target| self.find(target, console)),
@@ -116,7 +121,7 @@ impl Shell {
 
     /// Resolves a path to its components from the root.
     fn parts(&self, path: &str) -> Vec<String> {
-        let mut parts = if path.starts_with('/') { Vec::new() } else { self.at.clone() };
+        let mut parts = if path.starts_with('/') { Vec::new() } else { self.working_directory.clone() };
         for part in path.split('/') {
             match part {
                 "" | "." => {}
@@ -136,9 +141,9 @@ impl Shell {
         found
     }
 
-    fn go(&mut self, path: &str, console: &mut Console) {
+    fn change_directory(&mut self, path: &str, console: &mut Console) {
         match self.named(path).as_slice() {
-            [(_, Node::Directory(_))] => self.at = self.parts(path),
+            [(_, Node::Directory(_))] => self.working_directory = self.parts(path),
             [(_, Node::File(_))] => console.line(format_args!("cd: {path}: not a directory.")),
             _ => console.line(format_args!("cd: {path}: no such file or directory.")),
         }
@@ -158,6 +163,7 @@ impl Shell {
                 }
             }
         }
+
         files.iter().for_each(|name| console.line(format_args!("{name}")));
         let has_heads = !files.is_empty() || directories.len() > 1;
         let mut is_first = files.is_empty();
@@ -244,14 +250,14 @@ mod tests {
     /// But for the last batch, an empty one, which Apache's own shell leaves out of `provenance`.
     #[test]
     fn a_tree_is_that_of_apache_kafka() {
-        let mut shell = Shell { root: read(Path::new(LOG)).unwrap(), at: Vec::new() };
+        let mut shell = Shell { root: read(Path::new(LOG)).unwrap(), working_directory: Vec::new() };
         let expect = include_str!("../../testdata/metadata-shell/tree.txt");
         assert_eq!(said(&mut shell, "tree /image"), expect);
     }
 
     #[test]
     fn people_walk_through_it() {
-        let mut shell = Shell { root: read(Path::new(LOG)).unwrap(), at: Vec::new() };
+        let mut shell = Shell { root: read(Path::new(LOG)).unwrap(), working_directory: Vec::new() };
         let mut check = |line: &str, expect: &str| assert_eq!(said(&mut shell, line), expect, "{line}");
         check("ls", "image\nlocal\n");
         check("cd image/topics", "");

@@ -75,7 +75,7 @@ impl Settings {
     }
 }
 
-/// The client configs. `--fetch-size` sets the config named `fetch_size`.
+/// Returns the client configs. The flag `--fetch-size` sets the config whose name is in `fetch_size`.
 pub(super) fn configs(
     arguments: &Arguments,
     group: String,
@@ -89,7 +89,7 @@ pub(super) fn configs(
     Ok(all)
 }
 
-/// What was consumed up to some moment.
+/// The records and bytes that were consumed up to some moment.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Read {
     pub(super) records: u64,

@@ -127,7 +127,7 @@ fn seed(arguments: &Arguments) -> Result<u64> {
     Ok(arguments.parsed::<i64>("random-seed")?.unwrap_or(0).cast_unsigned().wrapping_add(42).max(1))
 }
 
-/// A few random bits; the same ones in every run, so that runs can be compared.
+/// Returns the next pseudo-random number. A seed gives the same numbers in every run, so that runs can be compared.
 fn next_random(state: &mut u64) -> u64 {
     *state ^= *state << 13;
     *state ^= *state >> 7;
@@ -147,6 +147,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             work.warmup
         ));
     }
+
     block_on(async {
         reach(&mut options.client, console).await?;
         measure(options, work, console).await
@@ -164,6 +165,7 @@ fn work(arguments: &Arguments, console: &mut Console) -> Result<Work> {
         }
         _ => return usage("only one of --record-size --payload-file --payload-monotonic may be there"),
     }
+
     let records = arguments.parsed("num-records")?.unwrap_or(0);
     let warmup = arguments.parsed("warmup-records")?.unwrap_or(0);
     if warmup >= records && warmup > 0 {
@@ -175,6 +177,7 @@ fn work(arguments: &Arguments, console: &mut Console) -> Result<Work> {
     if interval == 0 {
         return usage("--reporting-interval should be greater than zero.");
     }
+
     Ok(Work {
         topic: arguments.get("topic").unwrap_or_default().to_owned(),
         records,
@@ -206,6 +209,7 @@ fn payloads(arguments: &Arguments, console: &mut Console) -> Result<Payloads> {
         }
         return Ok(Payloads::Random(size));
     }
+
     let file = arguments.get("payload-file").unwrap_or_default();
     let path = std::path::absolute(file).unwrap_or_else(|_| file.into());
     console.line(format_args!("Reading payloads from: {}", path.display()));
@@ -213,6 +217,7 @@ fn payloads(arguments: &Arguments, console: &mut Console) -> Result<Payloads> {
     if text.is_empty() {
         return failed(format!("File does not exist or empty file provided: {file}"));
     }
+
     let delimiter = arguments.get("payload-delimiter").unwrap_or("\n").replace("\\n", "\n");
     let text = if delimiter == "\n" { text.replace("\r\n", "\n") } else { text };
     let text = text.strip_suffix(delimiter.as_str()).unwrap_or(&text);
@@ -237,8 +242,8 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Produ
     Ok(options)
 }
 
-/// What callbacks count.
-struct Counted {
+/// The statistics that the delivery callbacks collect.
+struct Statistics {
     total: Latencies,
     steady: Option<Latencies>,
     steady_since: Option<Instant>,
@@ -246,12 +251,12 @@ struct Counted {
     window_since: Instant,
     warmup: u64,
     interval: Duration,
-    /// Lines of windows that are full, not printed yet.
+    /// The reports of finished windows that are not printed yet.
     lines: Vec<String>,
     failures: Vec<String>,
 }
 
-impl Counted {
+impl Statistics {
     fn record(&mut self, sent: Instant, bytes: usize) {
         let now = Instant::now();
         let ms = u32::try_from((now - sent).as_millis()).unwrap_or(u32::MAX);
@@ -261,8 +266,10 @@ impl Counted {
                 steady.record(ms, bytes);
             }
         }
+
         self.total.record(ms, bytes);
         self.window.record(ms, bytes);
+
         let elapsed = now - self.window_since;
         if elapsed >= self.interval {
             self.lines.push(self.window.window_line(elapsed.as_millis() as u64));
@@ -275,7 +282,7 @@ impl Counted {
 async fn measure(options: Secured<ProducerOptions>, work: Work, console: &mut Console) -> Result<()> {
     let mut producer = Sender::new(options, &work).await?;
     let start = Instant::now();
-    let counted = Arc::new(Mutex::new(Counted {
+    let statistics = Arc::new(Mutex::new(Statistics {
         total: Latencies::new(work.records),
         steady: (work.warmup > 0).then(|| Latencies::new(work.records - work.warmup)),
         steady_since: None,
@@ -286,13 +293,15 @@ async fn measure(options: Secured<ProducerOptions>, work: Work, console: &mut Co
         lines: Vec::new(),
         failures: Vec::new(),
     }));
+
     let bar = progress::bar(work.records, "records");
-    send_all(&mut producer, &work, start, &counted, &bar, console).await?;
+    send_all(&mut producer, &work, start, &statistics, &bar, console).await?;
     producer.flush().await?;
     let elapsed = start.elapsed();
+
     bar.finish_and_clear();
-    print_lines(&counted, &bar, console);
-    print_totals(&counted, elapsed, console);
+    print_lines(&statistics, &bar, console);
+    print_totals(&statistics, elapsed, console);
     match producer {
         Sender::Plain(producer) => Ok(producer.close().await?),
         Sender::Transactional { producer, .. } => producer.close().await.or_else(transaction_failed),
@@ -320,6 +329,7 @@ impl Sender {
             Self::Plain(producer) => return Ok(producer.send_then(record, delivered).await?),
             Self::Transactional { producer, duration, began } => (producer, *duration, began),
         };
+
         if producer.current().is_none() {
             producer.begin().await.or_else(transaction_failed)?;
             *began = Instant::now();
@@ -351,10 +361,10 @@ fn transaction_failed<T>(error: TransactionError) -> Result<T> {
     failed(error.to_string())
 }
 
-fn print_totals(counted: &Mutex<Counted>, elapsed: Duration, console: &mut Console) {
-    let counted = counted.lock();
-    console.line(format_args!("{}", counted.total.total_line(elapsed.as_millis() as u64, "records")));
-    if let (Some(steady), Some(since)) = (&counted.steady, counted.steady_since) {
+fn print_totals(statistics: &Mutex<Statistics>, elapsed: Duration, console: &mut Console) {
+    let statistics = statistics.lock();
+    console.line(format_args!("{}", statistics.total.total_line(elapsed.as_millis() as u64, "records")));
+    if let (Some(steady), Some(since)) = (&statistics.steady, statistics.steady_since) {
         let line = steady.total_line(since.elapsed().as_millis() as u64, "steady state records");
         console.line(format_args!("{line}"));
     }
@@ -364,7 +374,7 @@ async fn send_all(
     producer: &mut Sender,
     work: &Work,
     start: Instant,
-    counted: &Arc<Mutex<Counted>>,
+    statistics: &Arc<Mutex<Statistics>>,
     bar: &ProgressBar,
     console: &mut Console,
 ) -> Result<()> {
@@ -379,20 +389,22 @@ async fn send_all(
             Keys::Range(count) => record.key((number % count).to_string()),
             Keys::Random(count) => record.key((next_random(&mut random) % count).to_string()),
         };
-        let (counted, sent) = (counted.clone(), Instant::now());
+
+        let (statistics, sent) = (statistics.clone(), Instant::now());
         let on_delivery = {
-            let counted = counted.clone();
+            let statistics = statistics.clone();
             move |delivered: client::error::Result<_>| {
-                let mut counted = counted.lock();
+                let mut statistics = statistics.lock();
                 match delivered {
-                    Ok(_) => counted.record(sent, size),
-                    Err(error) => counted.failures.push(error.to_string()),
+                    Ok(_) => statistics.record(sent, size),
+                    Err(error) => statistics.failures.push(error.to_string()),
                 }
             }
         };
         producer.send_then(record, on_delivery).await?;
+
         if number % 1024 == 0 {
-            print_lines(&counted, bar, console);
+            print_lines(&statistics, bar, console);
             bar.set_position(number);
         }
         throttle(work.throughput, number + 1, start).await;
@@ -413,10 +425,10 @@ async fn throttle(throughput: f64, sent: u64, start: Instant) {
     }
 }
 
-fn print_lines(counted: &Mutex<Counted>, bar: &ProgressBar, console: &mut Console) {
+fn print_lines(statistics: &Mutex<Statistics>, bar: &ProgressBar, console: &mut Console) {
     let (lines, failures) = {
-        let mut counted = counted.lock();
-        (std::mem::take(&mut counted.lines), std::mem::take(&mut counted.failures))
+        let mut statistics = statistics.lock();
+        (std::mem::take(&mut statistics.lines), std::mem::take(&mut statistics.failures))
     };
     if lines.is_empty() && failures.is_empty() {
         return;

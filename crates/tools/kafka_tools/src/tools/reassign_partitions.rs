@@ -102,6 +102,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     } else {
         BTreeSet::new()
     };
+
     let options = client_options(arguments, console)?;
     block_on(async {
         let admin = connect_as_told(arguments, options, console).await?;
@@ -115,12 +116,14 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Returns the one action that the flags select, after checking the other flags against it.
 fn action(arguments: &Arguments) -> Result<&'static str> {
     let chosen: Vec<_> = ACTIONS.iter().filter(|(name, ..)| arguments.has(name)).collect();
     let [(name, needed, allowed)] = chosen[..] else {
         let all = ["generate", "execute", "verify", "cancel", "list"].map(|name| format!("--{name}"));
         return usage(format!("Command must include exactly one action: {}", all.join(", ")));
     };
+
     if let Some(missing) = needed.iter().find(|flag| !arguments.has(flag)) {
         return usage(format!("Missing required argument \"[{missing}]\""));
     }
@@ -146,6 +149,7 @@ async fn generate(
             return failed(format!("Broker list contains duplicate entries: [{id}]"));
         }
     }
+
     let with_racks = !arguments.has("disable-rack-aware");
     let known =
         admin.describe_cluster().await?.brokers.into_iter().filter(|broker| brokers.contains(&broker.id));
@@ -157,6 +161,7 @@ async fn generate(
              without rack information.",
         );
     }
+
     let names: Vec<Arc<str>> = topics.iter().map(|topic| topic.as_str().into()).collect();
     let (mut current, mut proposed) = (Plan::default(), Plan::default());
     for (name, described) in names.iter().zip(admin.describe_topics(&names).await?) {
@@ -170,6 +175,7 @@ async fn generate(
             proposed.partitions.insert(id, placed);
         }
     }
+
     current.log_dirs = log_dirs::of(admin, &current).await?;
     console.line(format_args!("Current partition replica assignment\n{}\n", current.to_json()));
     console.line(format_args!("Proposed partition reassignment configuration\n{}", proposed.to_json()));
@@ -213,33 +219,41 @@ async fn execute(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mu
              change the throttle by resubmitting the current reassignment.",
         );
     }
+
     let alive: BTreeSet<NodeId> =
         admin.describe_cluster().await?.brokers.into_iter().map(|broker| broker.id).collect();
     if let Some(unknown) = plan.partitions.values().flatten().find(|id| !alive.contains(id)) {
         return failed(format!("Unknown broker id {unknown}"));
     }
+
     let mut current = current(admin, plan).await?;
     let is_missing = |partition: &&TopicPartition| !current.partitions.contains_key(partition);
     let missing: Vec<_> = plan.partitions.keys().filter(is_missing).map(ToString::to_string).collect();
     if !missing.is_empty() {
         return failed(format!("Unable to find partition: {}", missing.join(", ")));
     }
+
     current.log_dirs = log_dirs::of(admin, &current).await?;
     console.line(format_args!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during \
          rollback",
         current.to_json()
     ));
+
+    // The throttle is set first, so that no replica starts to move without it.
     throttle(admin, plan, &current, &ongoing, arguments, console).await?;
     let targets: BTreeMap<_, _> =
         plan.partitions.iter().map(|(partition, ids)| (partition.clone(), Some(ids.clone()))).collect();
     let may_resize = !arguments.has("disallow-replication-factor-change");
     let results = admin.alter_reassignments(&targets, may_resize).await?;
-    say_errors("Error reassigning partition(s):", &results)?;
+    fail_on_errors("Error reassigning partition(s):", &results)?;
+
     let partitions: Vec<_> = plan.partitions.keys().map(ToString::to_string).collect();
-    let many = plural(partitions.len());
-    console
-        .line(format_args!("Successfully started partition reassignment{many} for {}", partitions.join(",")));
+    let suffix = plural(partitions.len());
+    console.line(format_args!(
+        "Successfully started partition reassignment{suffix} for {}",
+        partitions.join(",")
+    ));
     log_dirs::begin(admin, &plan.log_dirs, arguments.parsed("timeout")?, console).await
 }
 
@@ -268,7 +282,7 @@ async fn throttle(
     Ok(())
 }
 
-fn say_errors(title: &str, results: &[(TopicPartition, client::error::Result<()>)]) -> Result<()> {
+fn fail_on_errors(title: &str, results: &[(TopicPartition, client::error::Result<()>)]) -> Result<()> {
     let errors = results.iter().filter_map(|(partition, result)| {
         result.as_ref().err().map(|error| format!("\n{partition}: {error}"))
     });
@@ -283,18 +297,19 @@ async fn verify(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mut
     let current = current(admin, plan).await?;
     console.line(format_args!("Status of partition reassignment:"));
     for (partition, wanted) in &plan.partitions {
-        let is = current.partitions.get(partition).map(Vec::as_slice).unwrap_or_default();
+        let actual = current.partitions.get(partition).map(Vec::as_slice).unwrap_or_default();
         if ongoing.contains_key(partition) {
             console.line(format_args!("Reassignment of partition {partition} is still in progress."));
-        } else if is == wanted {
+        } else if actual == wanted {
             console.line(format_args!("Reassignment of partition {partition} is completed."));
         } else {
-            let (is, wanted) = (join(is, ","), join(wanted, ","));
+            let (actual, wanted) = (join(actual, ","), join(wanted, ","));
             console.line(format_args!(
-                "There is no active reassignment of partition {partition}, but replica set is {is} rather than {wanted}."
+                "There is no active reassignment of partition {partition}, but replica set is {actual} rather than {wanted}."
             ));
         }
     }
+
     let are_moving = log_dirs::verify(admin, &plan.log_dirs, console).await?;
     if ongoing.is_empty() && !are_moving && !arguments.has("preserve-throttles") {
         throttles::clear(admin, plan, console).await?;
@@ -310,15 +325,16 @@ async fn cancel(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mut
         console.line(format_args!("None of the specified partition reassignments are active."));
     } else {
         let results = admin.alter_reassignments(&targets, true).await?;
-        let many = plural(results.len());
-        say_errors(&format!("Error cancelling partition reassignment{many} for:"), &results)?;
+        let suffix = plural(results.len());
+        fail_on_errors(&format!("Error cancelling partition reassignment{suffix} for:"), &results)?;
         let partitions: Vec<_> = targets.keys().map(ToString::to_string).collect();
         console.line(format_args!(
-            "Successfully cancelled partition reassignment{many} for: {}",
+            "Successfully cancelled partition reassignment{suffix} for: {}",
             partitions.join(",")
         ));
     }
-    log_dirs::call_off(admin, &plan.log_dirs, arguments.parsed("timeout")?, console).await?;
+
+    log_dirs::cancel_moves(admin, &plan.log_dirs, arguments.parsed("timeout")?, console).await?;
     if arguments.has("preserve-throttles") {
         return Ok(());
     }

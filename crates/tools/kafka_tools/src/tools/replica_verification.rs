@@ -26,7 +26,7 @@ use crate::flags::{Arguments, Flags, deprecated, value};
 use crate::time;
 
 /// The replica id of Kafka's debugging consumer, which may fetch from any replica up to the log end offset.
-const DEBUGGER: i32 = -2;
+const DEBUGGING_REPLICA_ID: i32 = -2;
 
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-replica-verification",
@@ -57,7 +57,7 @@ struct Partition {
 }
 
 /// The records and the high watermark that each replica returned.
-type Answers = BTreeMap<NodeId, (Bytes, i64)>;
+type Responses = BTreeMap<NodeId, (Bytes, i64)>;
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let topics = TopicFilter::new(arguments.get("topics-include").unwrap_or(".*"))?;
@@ -69,6 +69,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         -2 => OffsetSpec::Earliest,
         timestamp => OffsetSpec::Timestamp(timestamp),
     };
+
     let options = client_options(arguments, console)?;
     block_on(async {
         let admin = connect(options, console).await?;
@@ -76,26 +77,28 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         if partitions.is_empty() {
             return failed("No topics found: --topics-include leaves out all of them, or there are none");
         }
+
         console.line(format_args!("{}: verification process is started", now()));
         let compare = async {
             let mut reported = Instant::now();
             loop {
-                for (place, difference) in round(&admin, &mut partitions, fetch_size, max_wait_ms).await {
-                    console.line(format_args!("{}: partition {place}{difference}", now()));
+                for (name, difference) in round(&admin, &mut partitions, fetch_size, max_wait_ms).await {
+                    console.line(format_args!("{}: partition {name}{difference}", now()));
                 }
                 if reported.elapsed() >= interval {
                     reported = Instant::now();
                     let slowest = partitions.iter().max_by_key(|(_, partition)| partition.lag);
-                    let (place, partition) = slowest.expect("there are some");
+                    let (name, partition) = slowest.expect("there are some");
                     let (lag, offset, count) = (partition.lag, partition.offset, partitions.len());
                     console.line(format_args!(
-                        "{}: max lag is {lag} for partition {place} at offset {offset} among {count} partitions",
+                        "{}: max lag is {lag} for partition {name} at offset {offset} among {count} partitions",
                         now()
                     ));
                 }
                 console.flush();
             }
         };
+
         tokio::select! {
             () = compare => {}
             () = told_to_end() => {}
@@ -126,9 +129,10 @@ async fn partitions(
             found.insert(TopicPartition::new(name.as_str(), row.partition_index), partition);
         }
     }
-    let asked: Vec<_> = found.keys().map(|place| (place.clone(), spec)).collect();
-    for (place, listed) in admin.list_offsets(&asked).await? {
-        if let Some(partition) = found.get_mut(&place) {
+
+    let asked: Vec<_> = found.keys().map(|name| (name.clone(), spec)).collect();
+    for (name, listed) in admin.list_offsets(&asked).await? {
+        if let Some(partition) = found.get_mut(&name) {
             partition.offset = listed?.offset.max(Offset::ZERO);
         }
     }
@@ -146,24 +150,28 @@ async fn round(
         partitions.values().flat_map(|partition| partition.replicas.iter().copied()).collect();
     nodes.sort();
     nodes.dedup();
-    let mut answers: BTreeMap<TopicPartition, Answers> = BTreeMap::new();
+
+    let mut responses: BTreeMap<TopicPartition, Responses> = BTreeMap::new();
     for node in nodes {
         let request = request(partitions, node, fetch_size, max_wait_ms);
         match admin.cluster().call(node, &request).await {
-            Ok(response) => take(node, response, partitions, &mut answers),
+            Ok(response) => collect_responses(node, response, partitions, &mut responses),
             // Skip this broker's replicas in this round; it may recover.
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
+
+    // A partition is compared only in a round in which all its replicas have responded.
     let mut differences = Vec::new();
-    for (place, partition) in partitions {
-        let Some(answers) = answers.get(place).filter(|found| found.len() == partition.replicas.len()) else {
+    for (name, partition) in partitions {
+        let Some(responses) = responses.get(name).filter(|found| found.len() == partition.replicas.len())
+        else {
             continue;
         };
-        let (next, difference) = compare(partition.offset, answers);
-        let end = answers.values().map(|(_, high_watermark)| *high_watermark).max().unwrap_or_default();
+        let (next, difference) = compare(partition.offset, responses);
+        let end = responses.values().map(|(_, high_watermark)| *high_watermark).max().unwrap_or_default();
         (partition.offset, partition.lag) = (next, (end - next.0).max(0));
-        differences.extend(difference.map(|difference| (place.clone(), difference)));
+        differences.extend(difference.map(|difference| (name.clone(), difference)));
     }
     differences
 }
@@ -175,14 +183,14 @@ fn request(
     max_wait_ms: i32,
 ) -> FetchRequest {
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for (place, partition) in partitions.iter().filter(|(_, partition)| partition.replicas.contains(&node)) {
-        if topics.last().is_none_or(|topic| topic.topic != *place.topic) {
-            let (topic, topic_id) = (place.topic.to_string(), partition.topic_id.0);
+    for (name, partition) in partitions.iter().filter(|(_, partition)| partition.replicas.contains(&node)) {
+        if topics.last().is_none_or(|topic| topic.topic != *name.topic) {
+            let (topic, topic_id) = (name.topic.to_string(), partition.topic_id.0);
             topics.push(FetchTopic { topic, topic_id, ..FetchTopic::default() });
         }
         let topic = topics.last_mut().expect("it was added");
         topic.partitions.push(FetchPartition {
-            partition: place.partition.0,
+            partition: name.partition.0,
             current_leader_epoch: -1,
             last_fetched_epoch: -1,
             fetch_offset: partition.offset.0,
@@ -191,9 +199,10 @@ fn request(
             ..FetchPartition::default()
         });
     }
+
     FetchRequest {
-        replica_id: DEBUGGER,
-        replica_state: ReplicaState { replica_id: DEBUGGER, replica_epoch: -1 },
+        replica_id: DEBUGGING_REPLICA_ID,
+        replica_state: ReplicaState { replica_id: DEBUGGING_REPLICA_ID, replica_epoch: -1 },
         max_wait_ms,
         min_bytes: 1,
         max_bytes: i32::MAX,
@@ -203,24 +212,24 @@ fn request(
     }
 }
 
-fn take(
+fn collect_responses(
     node: NodeId,
     response: FetchResponse,
     partitions: &BTreeMap<TopicPartition, Partition>,
-    answers: &mut BTreeMap<TopicPartition, Answers>,
+    responses: &mut BTreeMap<TopicPartition, Responses>,
 ) {
     for topic in response.responses {
         for row in topic.partitions {
             let index = PartitionIndex(row.partition_index);
-            let place = partitions.iter().find(|(place, partition)| {
-                let is_topic = partition.topic_id.0 == topic.topic_id || *place.topic == topic.topic;
-                is_topic && place.partition == index
+            let name = partitions.iter().find(|(name, partition)| {
+                let is_topic = partition.topic_id.0 == topic.topic_id || *name.topic == topic.topic;
+                is_topic && name.partition == index
             });
-            let Some((place, _)) = place.filter(|_| row.error_code.is_none()) else { continue };
+            let Some((name, _)) = name.filter(|_| row.error_code.is_none()) else { continue };
             let records = row.records.map(|records| records.to_bytes()).transpose();
             if let Ok(records) = records {
                 let answer = (records.unwrap_or_default(), row.high_watermark);
-                answers.entry(place.clone()).or_default().insert(node, answer);
+                responses.entry(name.clone()).or_default().insert(node, answer);
             }
         }
     }
@@ -228,16 +237,16 @@ fn take(
 
 /// Compares the batches that all replicas have from `offset` on. Returns the next offset and the first
 /// difference.
-fn compare(offset: Offset, answers: &Answers) -> (Offset, Option<String>) {
-    let mut walks: Vec<_> = answers
+fn compare(offset: Offset, responses: &Responses) -> (Offset, Option<String>) {
+    let mut batches: Vec<_> = responses
         .iter()
         .map(|(node, (records, _))| (node, Batches::new(records).map_while(|batch| batch.ok())))
         .collect();
     let mut next = offset;
     loop {
         let mut first = None;
-        for (node, walk) in &mut walks {
-            let Some(batch) = walk.next() else { return (next, None) };
+        for (node, replica_batches) in &mut batches {
+            let Some(batch) = replica_batches.next() else { return (next, None) };
             let (last, checksum) = (batch.last_offset(), batch.crc());
             let (other, other_last, other_checksum) = *first.get_or_insert((*node, last, checksum));
             if last != other_last {

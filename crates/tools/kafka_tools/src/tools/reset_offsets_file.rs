@@ -18,10 +18,10 @@ use crate::failure::{Failure, Result, failed};
 /// The first bytes of an `.xlsx` or `.ods` file.
 const ZIP_MAGIC: &[u8] = b"PK\x03\x04";
 
-/// A row.
+/// A row of the file: the wanted offset of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
-    /// From 1.
+    /// The line number, counted from 1.
     pub(super) line: usize,
     /// `None` in a file for a single group.
     pub(super) group: Option<String>,
@@ -29,7 +29,7 @@ pub(super) struct Wanted {
     pub(super) offset: i64,
 }
 
-/// Reads a file; it has at least one row.
+/// Reads a file. The result has at least one row.
 ///
 /// # Errors
 /// The error names the file and line.
@@ -53,16 +53,17 @@ pub(super) fn read(file: &str) -> Result<Vec<Wanted>> {
 }
 
 /// A line number and its error. Line 0 means the whole file.
-type Wrong = (usize, String);
+type LineError = (usize, String);
 
-fn parse(text: &str) -> std::result::Result<Vec<Wanted>, Wrong> {
+fn parse(text: &str) -> std::result::Result<Vec<Wanted>, LineError> {
     let mut rows = rows(text);
-    // Comments, and the fence around a table that was copied from a page.
+    // Comments are skipped, and so is the Markdown fence around a table that was copied from a page.
     rows.retain(|row| !row.cells[0].starts_with(['#', '`']));
+
     let named = rows.iter().position(|row| Columns::named(&row.cells).is_some());
     let (columns, begin) = match named {
         Some(head) => (Columns::named(&rows[head].cells), head + 1),
-        // A title is one cell wide.
+        // Without a header row, the data begin after the titles, which are one cell wide.
         None => (None, rows.iter().position(|row| row.cells.len() > 1).unwrap_or(rows.len())),
     };
     if let Some(row) = rows[..named.unwrap_or(0)].iter().find(|row| row.cells.len() > 2) {
@@ -71,26 +72,30 @@ fn parse(text: &str) -> std::result::Result<Vec<Wanted>, Wrong> {
     if named.is_none() && begin == rows.len() && !rows.is_empty() {
         return Err((rows[0].line, "expected [group,]topic,partition,offset".to_owned()));
     }
+
     let mut wanted: Vec<Wanted> = Vec::new();
-    let mut places = BTreeMap::new();
+    let mut seen = BTreeMap::new();
     for row in &rows[begin..] {
         if row.line == rows[rows.len() - 1].line && is_total(row) {
             break;
         }
-        let one = wanted_of(row, columns)?;
-        let key = (one.group.clone(), one.partition.clone());
-        match places.insert(key, (row.line, one.offset)) {
-            None => wanted.push(one),
-            Some((_, offset)) if offset == one.offset => {}
+        let entry = wanted_of(row, columns)?;
+        let key = (entry.group.clone(), entry.partition.clone());
+        match seen.insert(key, (row.line, entry.offset)) {
+            None => wanted.push(entry),
+            Some((_, offset)) if offset == entry.offset => {}
             Some((line, _)) => {
-                return Err((row.line, format!("line {line} has a different offset for {}", one.partition)));
+                return Err((
+                    row.line,
+                    format!("line {line} has a different offset for {}", entry.partition),
+                ));
             }
         }
     }
     Ok(wanted)
 }
 
-/// Which cell holds what.
+/// The index of each value's cell in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Columns {
     group: Option<usize>,
@@ -124,12 +129,13 @@ impl Columns {
     }
 }
 
-fn wanted_of(row: &Row, columns: Option<Columns>) -> std::result::Result<Wanted, Wrong> {
+fn wanted_of(row: &Row, columns: Option<Columns>) -> std::result::Result<Wanted, LineError> {
     let wrong = |why: String| (row.line, why);
     let Some(columns) = columns.or_else(|| Columns::of_width(row.cells.len())) else {
         let width = row.cells.len();
         return Err(wrong(format!("expected [group,]topic,partition,offset, but there are {width} values")));
     };
+
     let cell = |place: usize| row.cells.get(place).map_or("", String::as_str);
     let number = |place: usize, what: &str| match cell(place) {
         "" => Err(wrong(format!("the {what} is missing"))),
@@ -137,6 +143,7 @@ fn wanted_of(row: &Row, columns: Option<Columns>) -> std::result::Result<Wanted,
             whole(text).ok_or_else(|| wrong(format!("the {what} is \"{text}\", which is not a whole number")))
         }
     };
+
     let (topic, index) = (cell(columns.topic), number(columns.partition, "partition")?);
     if topic.is_empty() {
         return Err(wrong("the topic is missing".to_owned()));
@@ -150,7 +157,7 @@ fn wanted_of(row: &Row, columns: Option<Columns>) -> std::result::Result<Wanted,
     })
 }
 
-/// A whole number as spreadsheets write it, too: 12.0, or 1.2E+1 when no digit is lost.
+/// Parses an integer, also in the forms that spreadsheets write: 12.0, or 1.2E+1 if no digit is lost.
 fn whole(text: &str) -> Option<i64> {
     let (digits, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -173,8 +180,8 @@ mod tests {
 
     #[test]
     fn offsets_are_read_as_people_save_them() {
-        let one = |line| Wanted { line, group: None, partition: TopicPartition::new("t", 0), offset: 20 };
-        let check = |text: &str, line: usize| assert_eq!(parse(text), Ok(vec![one(line)]), "{text:?}");
+        let wanted = |line| Wanted { line, group: None, partition: TopicPartition::new("t", 0), offset: 20 };
+        let check = |text: &str, line: usize| assert_eq!(parse(text), Ok(vec![wanted(line)]), "{text:?}");
         check("t,0,20", 1);
         check("\"t\";\"0\";\"20\"\r\n", 1);
         check("t\t0\t20.0\n\n", 1);

@@ -1,4 +1,5 @@
-//! SCRAM credentials on the command line. No message repeats an argument, because it holds a password.
+//! Parses SCRAM credentials on the command line. No error message repeats an argument, because the argument holds a
+//! password.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +14,7 @@ pub(super) fn bootstrap_record(argument: &str) -> Result<MetadataRecord> {
     const FORM: &str = "--add-scram takes SCRAM-SHA-256 or SCRAM-SHA-512=[name=NAME,password=PASSWORD], with optional iterations, or salt and saltedpassword in base64.";
     let Some((hash, fields)) = split_argument(argument.trim()) else { return failed(FORM) };
     let Some(name) = fields.get("name").filter(|name| !name.is_empty()) else { return failed(FORM) };
+
     let decode =
         |key| fields.get(key).map(|text| BASE64_STANDARD.decode(text).or_else(|_| failed(FORM))).transpose();
     let iterations = iterations(fields.get("iterations").copied())?;

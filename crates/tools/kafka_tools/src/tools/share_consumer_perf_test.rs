@@ -52,6 +52,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if count == 0 {
         return usage("The number of threads must be greater than 0.");
     }
+
     let mut options =
         Secured::from(ShareConsumerOptions::new("", "").client_id("perf-share-consumer-client"));
     (options.fetch_max_bytes, options.check_crcs) = (1024 * 1024, false);
@@ -61,11 +62,13 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })?;
     // The test measures accepted records, and acknowledges none by hand.
     options.acknowledgement_mode = Default::default();
+
     block_on(async {
         reach(&mut options.client, console).await?;
         if settings.header {
             console.line(format_args!("start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, data.consumed.in.nMsg, fetch.time.ms"));
         }
+
         let mut consumers = Vec::new();
         for number in 1..=count {
             let mut options = options.clone();
@@ -97,11 +100,14 @@ async fn measure(
             progress.clone(),
         )));
     }
+
+    // The channel closes when the last consumer has finished and dropped its sender.
     drop(progress);
     while let Some(line) = lines.recv().await {
         console.line(format_args!("{line}"));
         console.flush();
     }
+
     let (window, mut total, mut closing) = ((start_ms, now_ms()), Read::default(), Vec::new());
     for (number, task) in (1..).zip(tasks) {
         let (consumer, read) = task.await.map_err(|error| Failure::Error(error.to_string()))??;

@@ -1,6 +1,6 @@
 //! `kafka-share-groups`: lists, describes and deletes share groups, and resets their start offsets.
 //!
-//! Like Kafka's tool, it prints most errors on standard output and exits with 0.
+//! Like Kafka's tool, this one prints most errors on standard output and exits with 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +9,11 @@ use client::Admin;
 use client::admin::{ConsumerGroupDescription, GroupState, GroupType, MemberDescription};
 
 use super::Tool;
-use super::exceptions::printed;
+use super::exceptions::java_exception;
 use super::group_admin::reset::{self, Reset, Scenario};
 use super::group_admin::{
-    self, admin_options, by_topic, chosen, flags, nested, or_missing, print_error, print_paragraph, result_of,
+    self, admin_options, by_topic, chosen, execution_exception, flags, or_missing, print_error,
+    print_paragraph, result_of,
 };
 use super::table::{Width, table};
 use crate::bootstrap_check::connect;
@@ -63,7 +64,7 @@ const STATES: [GroupState; 3] = [GroupState::Stable, GroupState::Dead, GroupStat
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     check(arguments)?;
-    match act(arguments, console) {
+    match execute(arguments, console) {
         Err(Failure::Error(text)) => {
             print_error(&format!("Executing share group command failed due to {text}"), console);
             Ok(())
@@ -76,6 +77,7 @@ fn check(arguments: &Arguments) -> Result<()> {
     let has = |flag| arguments.has(flag);
     flags::check_views(arguments)?;
     flags::check_describe(arguments, &["all-groups", "group"])?;
+
     if has("delete") {
         match (has("group"), has("all-groups")) {
             (false, false) => return usage("Option [delete] takes the options [group] or [all-groups]"),
@@ -87,6 +89,7 @@ fn check(arguments: &Arguments) -> Result<()> {
     if has("delete-offsets") && !(has("group") && has("topic")) {
         return usage("Option [delete-offsets] takes the following options: [group], [topic]");
     }
+
     if has("reset-offsets") {
         flags::check_dry_run(arguments, true)?;
         if !has("group") {
@@ -104,6 +107,7 @@ fn check(arguments: &Arguments) -> Result<()> {
         )?;
         flags::check_one_scenario(arguments)?;
     }
+
     if (has("reset-offsets") || has("delete-offsets")) && arguments.each("group").count() > 1 {
         return usage("Found multiple arguments for option group, but you asked for only one");
     }
@@ -112,7 +116,7 @@ fn check(arguments: &Arguments) -> Result<()> {
     flags::check_one_action(arguments, "--list, --describe, --delete, --reset-offsets, --delete-offsets.")
 }
 
-fn act(arguments: &Arguments, console: &mut Console) -> Result<()> {
+fn execute(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let options = admin_options(arguments, console)?;
     block_on(async {
         let admin = connect(options, console).await?;
@@ -144,13 +148,15 @@ async fn describe(
     let names: Vec<&str> = groups.iter().map(String::as_str).collect();
     let described: BTreeMap<_, _> = admin.describe_share_groups(&names).await.into_iter().collect();
     let groups: client::error::Result<Vec<_>> = described.into_values().collect();
+
     let verbose = arguments.has("verbose");
-    for group in groups.map_err(|error| Failure::Error(printed(&error)))? {
+    for group in groups.map_err(|error| Failure::Error(java_exception(&error)))? {
         let name = &group.group_id;
         if !arguments.has("members") && !arguments.has("state") {
             offsets(admin, name, verbose, console).await?;
             continue;
         }
+
         match group.state {
             GroupState::Dead => print_error(&format!("Share group '{name}' does not exist."), console),
             GroupState::Empty => console.error(format_args!("\nShare group '{name}' has no active members.")),
@@ -167,16 +173,18 @@ async fn describe(
 
 async fn offsets(admin: &Admin, group: &str, verbose: bool, console: &mut Console) -> Result<()> {
     let offsets = result_of(admin.describe_share_group_offsets(&[group]).await, group);
-    let mut offsets = offsets.map_err(|error| nested(&error))?;
+    let mut offsets = offsets.map_err(|error| execution_exception(&error))?;
     if offsets.is_empty() {
         console.line(format_args!("\nShare group '{group}' has no offset information."));
         return Ok(());
     }
-    offsets.sort_by(|one, other| one.partition.cmp(&other.partition));
+    offsets.sort_by(|left, right| left.partition.cmp(&right.partition));
+
     let mut columns =
         vec![("GROUP", Width::Least(15)), ("TOPIC", Width::Least(15)), ("PARTITION", Width::Fixed(10))];
     columns.extend(verbose.then_some(("LEADER-EPOCH", Width::Fixed(13))));
     columns.extend([("START-OFFSET", Width::Fixed(13)), ("LAG", Width::Fixed(0))]);
+
     let rows = offsets.iter().map(|row| {
         let mut cells =
             vec![group.to_owned(), row.partition.topic.to_string(), row.partition.partition.to_string()];
@@ -235,6 +243,7 @@ async fn reset(admin: &Admin, group: &str, arguments: &Arguments, console: &mut 
         console.error(format_args!("{text}"));
         return Err(Failure::Said);
     }
+
     let reset = Reset { admin, kind: KIND, group, scenario: Scenario::of(arguments)?, arguments };
     let offsets = reset.run(reset.partitions(("topic", "all-topics")).await?, console).await?;
     let resets = [(group, offsets)];
@@ -251,6 +260,7 @@ async fn delete_offsets(admin: &Admin, group: &str, arguments: &Arguments, conso
         Ok(results) => results.get(topic).and_then(|result| result.as_ref().err()),
         Err(error) => Some(error),
     };
+
     if let Some(error) = topics.iter().find_map(|topic| error_of(topic)) {
         match error.code() {
             Some(
@@ -261,11 +271,12 @@ async fn delete_offsets(admin: &Admin, group: &str, arguments: &Arguments, conso
             ) => {
                 print_error(&error.to_string(), console);
             }
-            // The table shows these.
+            // The table below shows the errors of single topics.
             Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
-            _ => print_error(&format!("Encounter some unknown error: {}", printed(error)), console),
+            _ => print_error(&format!("Encounter some unknown error: {}", java_exception(error)), console),
         }
     }
+
     let status =
         |topic| error_of(topic).map_or_else(|| "Successful".to_owned(), |error| format!("Error: {error}"));
     let rows: Vec<_> = topics.iter().map(|topic| vec![(*topic).to_owned(), status(topic)]).collect();

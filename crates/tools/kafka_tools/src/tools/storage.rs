@@ -187,7 +187,7 @@ fn config(arguments: &Arguments) -> Result<NodeConfig> {
     parsed.map_err(|error| Failure::Error(format!("{file}: {error}")))
 }
 
-/// The directories of a node, each once.
+/// Returns the log directories and the metadata directory of a node, without duplicates.
 fn directories(config: &NodeConfig) -> Vec<PathBuf> {
     let mut all: Vec<PathBuf> = config.log_dirs.iter().map(PathBuf::from).collect();
     all.push(PathBuf::from(&config.metadata_log_dir));

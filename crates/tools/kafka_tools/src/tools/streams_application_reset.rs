@@ -12,8 +12,8 @@ use client::admin::{MemberDescription, TopicName};
 use client::{Admin, TopicPartition};
 
 use super::Tool;
-use super::exceptions::printed;
-use super::hash_order::{walked_names, walked_partitions};
+use super::exceptions::java_exception;
+use super::hash_order::{names_in_hash_order, partitions_in_hash_order};
 use crate::bootstrap_check::connect;
 use crate::configuration::{COMMAND_CONFIG, apply, block_on, properties, say_replaced};
 use crate::console::Console;
@@ -66,19 +66,22 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
     arguments.exclude("config-file", &["command-config"])?;
     say_replaced("config-file", arguments, console);
+
     let mut options = client::Secured::from(client::ClientOptions::new(""));
     let mut all = properties(arguments, &["config-file", "command-config"], &[])?;
     let servers = arguments.get("bootstrap-server");
     all.extend(servers.map(|servers| ("bootstrap.servers".to_owned(), servers.to_owned())));
-    // The file may also contain consumer configs.
-    let reset = all.iter().rfind(|(name, _)| name == "auto.offset.reset").map(|(_, value)| value.clone());
+    // The file may also have this consumer config, which an admin client does not know.
+    let auto_offset_reset =
+        all.iter().rfind(|(name, _)| name == "auto.offset.reset").map(|(_, value)| value.clone());
     all.retain(|(name, _)| name != "auto.offset.reset");
     apply(&all, console, |name, value| options.set(name, value))?;
+
     let done = block_on(async {
         let reset = Reset {
             admin: connect(options, console).await?,
             group: arguments.get("application-id").unwrap_or_default(),
-            from_beginning: reset.as_deref() == Some("earliest"),
+            from_beginning: auto_offset_reset.as_deref() == Some("earliest"),
             dry_run: arguments.has("dry-run"),
         };
         reset.run(arguments, console).await
@@ -86,7 +89,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     done.map_err(|error| error.within("ERROR: "))
 }
 
-/// The work on one application.
+/// The reset of one application.
 struct Reset<'a> {
     admin: Admin,
     group: &'a str,
@@ -100,7 +103,7 @@ impl Reset<'_> {
         self.remove_members(arguments.has("force"), console).await?;
         let topics = self.admin.list_topics(false).await.map_err(exception)?;
         let topics: Vec<String> =
-            walked_names(topics.iter().map(AsRef::as_ref)).into_iter().map(str::to_owned).collect();
+            names_in_hash_order(topics.iter().map(AsRef::as_ref)).into_iter().map(str::to_owned).collect();
         if self.dry_run {
             console.line(format_args!(
                 "----Dry run displays the actions which will be performed when running Streams Reset Tool----"
@@ -113,14 +116,15 @@ impl Reset<'_> {
 
     /// Requires the group to be empty. With `force`, removes its members.
     async fn remove_members(&self, force: bool, console: &mut Console) -> Result<()> {
-        // Retry, since a member may leave by itself meanwhile.
-        for last in [false, false, false, true] {
+        // The removal is tried four times, because it fails if a member leaves by itself meanwhile.
+        for is_last_attempt in [false, false, false, true] {
             let mut described = self.admin.describe_consumer_groups(&[self.group]).await;
             let members = match described.remove(self.group).expect("each group has a result") {
                 Ok(group) => group.members,
                 Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => return Ok(()),
                 Err(error) => return Err(execution(&error)),
             };
+
             if members.is_empty() {
                 return Ok(());
             }
@@ -134,9 +138,10 @@ impl Reset<'_> {
                     members.join(", ")
                 ));
             }
+
             console.line(format_args!("Force deleting all active members in the group: {}", self.group));
             match self.admin.remove_members(self.group, &members).await {
-                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_MEMBER_ID) && !last => {}
+                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_MEMBER_ID) && !is_last_attempt => {}
                 done => return done.map_err(|error| execution(&error)),
             }
         }
@@ -160,13 +165,15 @@ impl Reset<'_> {
             console.line(format_args!("No input or intermediate topics specified. Skipping seek."));
             return Ok(true);
         }
+
         if !input.is_empty() {
             console.line(format_args!("Reset-offsets for input topics [{}]", input.join(", ")));
         }
         if !intermediate.is_empty() {
             console.line(format_args!("Seek-to-end for intermediate topics [{}]", intermediate.join(", ")));
         }
-        let known = |topic: &&str| topics.iter().any(|one| one == topic);
+
+        let known = |topic: &&str| topics.iter().any(|existing| existing == topic);
         let (input, no_input): (Vec<&str>, Vec<&str>) = input.into_iter().partition(known);
         let (intermediate, no_intermediate): (Vec<&str>, Vec<&str>) =
             intermediate.into_iter().partition(known);
@@ -178,6 +185,7 @@ impl Reset<'_> {
             console.line(format_args!("Following intermediate topics are not found, skipping them"));
             no_intermediate.iter().for_each(|topic| console.line(format_args!("Topic:{topic}")));
         }
+
         let all_found = no_input.is_empty() && no_intermediate.is_empty();
         let input = self.partitions(&input).await?;
         let mut intermediate = self.partitions(&intermediate).await?;
@@ -185,15 +193,19 @@ impl Reset<'_> {
         if input.is_empty() && intermediate.is_empty() {
             return Ok(all_found);
         }
+
         let mut offsets = self.seek(input, arguments, console).await?;
         if !intermediate.is_empty() {
             console.line(format_args!(
                 "Following intermediate topics offsets will be reset to end (for consumer group {})",
                 self.group
             ));
-            intermediate.iter().for_each(|one| console.line(format_args!("Topic: {}", one.topic)));
+            intermediate
+                .iter()
+                .for_each(|partition| console.line(format_args!("Topic: {}", partition.topic)));
             offsets.extend(self.ends(&intermediate).await?);
         }
+
         if !self.dry_run {
             let done =
                 self.admin.alter_consumer_group_offsets(self.group, &offsets).await.map_err(exception)?;
@@ -212,7 +224,7 @@ impl Reset<'_> {
             partitions
                 .extend(rows.map(|row| TopicPartition { topic: topic.name.clone(), partition: row.index }));
         }
-        Ok(walked_partitions(partitions))
+        Ok(partitions_in_hash_order(partitions))
     }
 
     /// Deletes the application's internal topics.
@@ -228,6 +240,7 @@ impl Reset<'_> {
         let internal: Vec<&str> = internal
             .filter(|topic| !named.contains(topic) && topic.starts_with(&prefix) && is_internal(topic))
             .collect();
+
         let chosen = list(arguments, "internal-topics");
         if chosen.iter().any(|topic| !internal.contains(topic)) {
             return failed(
@@ -236,6 +249,7 @@ impl Reset<'_> {
                  of all internal topics that can be deleted.",
             );
         }
+
         let (what, topics) = if chosen.is_empty() { ("inferred", internal) } else { ("specified", chosen) };
         console.line(format_args!("Deleting {what} internal topics [{}]", topics.join(", ")));
         if !self.dry_run && !topics.is_empty() {
@@ -245,7 +259,7 @@ impl Reset<'_> {
                 topics.iter().zip(self.admin.delete_topics(&names).await.map_err(exception)?)
             {
                 if let Err(error) = result {
-                    console.error(format_args!("ERROR: deleting topic {topic}\n{}", printed(&error)));
+                    console.error(format_args!("ERROR: deleting topic {topic}\n{}", java_exception(&error)));
                     any_left = true;
                 }
             }
@@ -260,24 +274,24 @@ impl Reset<'_> {
     }
 }
 
-/// The values of a flag, which may be repeated, separated by commas.
+/// Returns the comma-separated values of a flag that may be repeated.
 fn list<'a>(arguments: &'a Arguments, flag: &str) -> Vec<&'a str> {
     arguments.each(flag).flat_map(|text| text.split(',')).collect()
 }
 
 fn exception(error: client::Error) -> Failure {
-    Failure::Error(printed(&error))
+    Failure::Error(java_exception(&error))
 }
 
 /// Formats an error as wrapped in Java's `ExecutionException`.
 fn execution(error: &client::Error) -> Failure {
-    Failure::Error(format!("java.util.concurrent.ExecutionException: {}", printed(error)))
+    Failure::Error(format!("java.util.concurrent.ExecutionException: {}", java_exception(error)))
 }
 
 /// Formats a member like Java's `toString`.
 fn shown(member: &MemberDescription) -> String {
     let assignment = |partitions: &[TopicPartition]| {
-        let partitions = walked_partitions(partitions.iter().cloned());
+        let partitions = partitions_in_hash_order(partitions.iter().cloned());
         let partitions: Vec<_> = partitions.iter().map(ToString::to_string).collect();
         format!("(topicPartitions={})", partitions.join(","))
     };

@@ -9,12 +9,13 @@ use client::admin::{GroupState, GroupType, StreamsGroupDescription, TopicName};
 use client::{Admin, TopicPartition};
 
 use super::Tool;
-use super::exceptions::printed;
+use super::exceptions::java_exception;
 use super::group_admin::reset::{self, Offsets, Reset, Scenario};
 use super::group_admin::{
-    self, admin_options, chosen, flags, nested, offsets, print_error, print_paragraph, quoted, result_of,
+    self, admin_options, chosen, execution_exception, flags, offsets, print_error, print_paragraph, quoted,
+    result_of,
 };
-use super::hash_order::walked_names;
+use super::hash_order::names_in_hash_order;
 use super::streams_application_reset::is_internal;
 use super::table::{Width, table};
 use crate::bootstrap_check::connect;
@@ -88,16 +89,18 @@ const TOPIC_FLAGS: (&str, &str) = ("input-topic", "all-input-topics");
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     check(arguments)?;
-    let done = act(arguments, console);
+    let done = execute(arguments, console);
     done.map_err(|error| error.among_data("\nError: Executing streams group command failed due to ", console))
 }
 
 fn check(arguments: &Arguments) -> Result<()> {
-    let (has, groups) = (|flag| arguments.has(flag), ["all-groups", "group"]);
+    let has = |flag| arguments.has(flag);
+    let groups = ["all-groups", "group"];
     let has_topics = has("input-topic") || has("all-input-topics");
     flags::check_views(arguments)?;
     flags::check_describe(arguments, &groups)?;
     flags::needs_one_of(arguments, "delete", &groups)?;
+
     if has("delete") && has_topics {
         return usage("Kafka Streams does not support topic-specific offset deletion from a streams group.");
     }
@@ -114,11 +117,13 @@ fn check(arguments: &Arguments) -> Result<()> {
             ));
         }
     }
+
     if has("reset-offsets") {
         flags::check_dry_run(arguments, true)?;
         flags::needs_one_of(arguments, "reset-offsets", &groups)?;
         flags::check_one_scenario(arguments)?;
     }
+
     flags::needs_one_of(arguments, "delete-all-internal-topics", &["delete", "reset-offsets"])?;
     if has("delete-all-internal-topics") {
         if has("reset-offsets") && !has("execute") {
@@ -132,12 +137,13 @@ fn check(arguments: &Arguments) -> Result<()> {
     if (has("dry-run") || has("execute")) && !has("reset-offsets") {
         return usage("Only Option [reset-offsets] accepts [execute] or [dry-run]");
     }
+
     arguments.exclude("group", &["all-groups", "list"])?;
     arguments.exclude("input-topic", &["list", "describe", "delete"])?;
     flags::check_one_action(arguments, "--list, --describe, --delete, --reset-offsets, or --delete-offsets.")
 }
 
-fn act(arguments: &Arguments, console: &mut Console) -> Result<()> {
+fn execute(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let options = admin_options(arguments, console)?;
     let scenario = Scenario::of(arguments)?;
     block_on(async {
@@ -149,7 +155,7 @@ fn act(arguments: &Arguments, console: &mut Console) -> Result<()> {
         if arguments.has("describe") {
             for group in &groups {
                 let description =
-                    described(&admin, group).await.map_err(|error| Failure::Error(printed(&error)))?;
+                    described(&admin, group).await.map_err(|error| Failure::Error(java_exception(&error)))?;
                 describe::print(&admin, &description, arguments, console).await?;
             }
             Ok(())
@@ -171,7 +177,8 @@ fn is_input(description: &StreamsGroupDescription, topic: &str) -> bool {
     description.subtopologies.iter().flat_map(|part| &part.source_topics).any(|source| source == topic)
 }
 
-/// The repartition and changelog topics that the group's application created. Reports those with other names, which are kept.
+/// Returns the repartition and changelog topics that the group's application created. Topics whose names do not show
+/// that are reported and left out, so that they are not deleted.
 fn internal_topics(description: &StreamsGroupDescription, console: &mut Console) -> Vec<String> {
     let group = &description.group.group_id;
     let all = description
@@ -183,6 +190,7 @@ fn internal_topics(description: &StreamsGroupDescription, console: &mut Console)
         .into_iter()
         .cloned()
         .partition(|topic| topic.starts_with(&format!("{group}-")) && is_internal(topic));
+
     for topic in others {
         let text = format!(
             "The internal topic '{topic}' is not inferred as internal and thus will not be deleted with the group '{group}'."
@@ -192,7 +200,7 @@ fn internal_topics(description: &StreamsGroupDescription, console: &mut Console)
     own
 }
 
-/// Returns the topics that were not deleted.
+/// Deletes topics, and returns those that could not be deleted, with their errors.
 async fn delete_topics<'a>(admin: &Admin, topics: &'a [String]) -> Result<Vec<(&'a String, client::Error)>> {
     if topics.is_empty() {
         return Ok(Vec::new());
@@ -209,24 +217,28 @@ async fn delete(
     console: &mut Console,
 ) -> Result<()> {
     let failures = group_admin::undeletable(admin, KIND, groups).await?;
-    // The topology is gone after the deletion.
+
+    // The internal topics are looked up first, because the topology is gone once the group is deleted.
     let mut internal = Vec::new();
     for group in groups
         .iter()
         .filter(|group| arguments.has("delete-all-internal-topics") && !failures.contains_key(*group))
     {
-        let description = described(admin, group).await.map_err(|error| nested(&error))?;
+        let description = described(admin, group).await.map_err(|error| execution_exception(&error))?;
         internal.push((group.as_str(), internal_topics(&description, console)));
     }
+
     let deleted = group_admin::delete(admin, KIND, groups, failures, console).await;
     internal.retain(|(group, topics)| deleted.contains(group) && !topics.is_empty());
+
     let mut failures = Vec::new();
     for (group, topics) in &internal {
         let kept = delete_topics(admin, topics).await?;
         kept.iter()
             .for_each(|(topic, _)| console.line(format_args!("Failed to delete internal topic: {topic}")));
-        failures.extend(kept.first().map(|(_, error)| (group, printed(error))));
+        failures.extend(kept.first().map(|(_, error)| (group, java_exception(error))));
     }
+
     if !failures.is_empty() {
         console.line(format_args!("Deletion of some associated internal topics failed:"));
         for (group, why) in failures {
@@ -235,7 +247,7 @@ async fn delete(
             ));
         }
     } else if !internal.is_empty() {
-        let names = quoted(&walked_names(internal.iter().map(|(group, _)| *group)));
+        let names = quoted(&names_in_hash_order(internal.iter().map(|(group, _)| *group)));
         console.line(format_args!(
             "Deletion of associated internal topics of the streams groups ({names}) was successful."
         ));
@@ -251,7 +263,7 @@ async fn reset(
     console: &mut Console,
 ) -> Result<()> {
     let mut resets = Vec::new();
-    for group in walked_names(groups.iter().map(String::as_str)) {
+    for group in names_in_hash_order(groups.iter().map(String::as_str)) {
         let reset = Reset { admin, kind: KIND, group, scenario, arguments };
         let offsets = match described(admin, group).await {
             Ok(description) if !reset.is_inactive(description.group.state, console) => Offsets::new(),
@@ -267,10 +279,11 @@ async fn reset(
             {
                 reset.run(partitions(&reset, None, console).await?, console).await?
             }
-            Err(error) => return Err(nested(&error)),
+            Err(error) => return Err(execution_exception(&error)),
         };
         resets.push((group, offsets));
     }
+
     if !reset::export(&resets, arguments, console) {
         let columns = [("GROUP", 30), ("TOPIC", 30), ("PARTITION", 10), ("NEW-OFFSET", 15)];
         let lines = table(&columns.map(|(head, width)| (head, Width::Fixed(width))), &reset::rows(&resets));
@@ -279,7 +292,8 @@ async fn reset(
     Ok(())
 }
 
-/// The partitions to reset. The group must have an offset for each.
+/// Returns the partitions to reset. If the group lacks an offset for a partition that the user named, prints an error
+/// and returns none.
 async fn partitions(
     reset: &Reset<'_>,
     description: Option<&StreamsGroupDescription>,
@@ -311,7 +325,7 @@ async fn delete_internal_topics(
     if let Some((_, error)) = delete_topics(admin, &topics).await?.first() {
         let why = match error.code() {
             Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => "because the topics do not exist.".to_owned(),
-            _ => format!("due to {}", printed(error)),
+            _ => format!("due to {}", java_exception(error)),
         };
         print_error(
             &format!("Deleting internal topics for group '{}' failed {why}", description.group.group_id),
@@ -328,10 +342,12 @@ async fn delete_offsets(
     console: &mut Console,
 ) -> Result<()> {
     let selection = if arguments.has("all-input-topics") {
-        let description = described(admin, group).await.map_err(|error| nested(&error))?;
+        let description = described(admin, group).await.map_err(|error| execution_exception(&error))?;
         let committed = result_of(admin.list_consumer_group_offsets(&[group]).await, group);
-        let partitions =
-            committed.map_err(|error| nested(&error))?.into_iter().map(|(partition, _)| partition);
+        let partitions = committed
+            .map_err(|error| execution_exception(&error))?
+            .into_iter()
+            .map(|(partition, _)| partition);
         (partitions.filter(|partition| is_input(&description, &partition.topic)).collect(), Vec::new())
     } else {
         offsets::named(arguments, "input-topic")?

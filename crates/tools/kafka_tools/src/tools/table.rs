@@ -1,6 +1,6 @@
 //! Columns as Apache Kafka's tools pad them.
 
-/// How wide a column is. A cell that is wider stays whole.
+/// How wide a column is. A wider cell is not cut.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Width {
     /// A fixed width; 0 for the last column, which needs no padding.
@@ -9,7 +9,7 @@ pub(crate) enum Width {
     Least(usize),
 }
 
-/// The lines of a table, the heads of its columns first.
+/// Returns the lines of a table, beginning with its header.
 pub(crate) fn table(columns: &[(&str, Width)], rows: &[Vec<String>]) -> Vec<String> {
     let width = |(place, (_, width)): (usize, &(&str, Width))| match width {
         Width::Fixed(width) => *width,
@@ -27,7 +27,7 @@ pub(crate) fn table(columns: &[(&str, Width)], rows: &[Vec<String>]) -> Vec<Stri
     lines
 }
 
-/// The lines of a table whose columns are as wide as their widest cells, with a tab behind each.
+/// Returns the lines of a table whose columns are as wide as their widest cells, with a tab after each cell.
 pub(crate) fn tabbed(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Vec<String> {
     let heads: Vec<String> = heads.iter().map(|head| (*head).to_owned()).collect();
     let lines: Vec<Vec<String>> = std::iter::once(heads).chain(rows).collect();
@@ -39,7 +39,7 @@ pub(crate) fn tabbed(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>
     lines.iter().map(line).collect()
 }
 
-/// Cells with their widths, a blank between them.
+/// Pads each cell to its width, and joins the cells with blanks.
 pub(crate) fn padded(cells: &[(usize, &str)]) -> String {
     let cells: Vec<String> = cells.iter().map(|(width, text)| format!("{text:<width$}")).collect();
     cells.join(" ")

@@ -8,9 +8,9 @@ use base::text::separator::{SEPARATORS, declared_separator, detect_separator};
 /// A row that is not blank.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
-    /// Its line number, from 1.
+    /// The line number, counted from 1.
     pub(super) line: usize,
-    /// Its trimmed cells, without trailing empty ones.
+    /// The trimmed cells, without trailing empty ones.
     pub(super) cells: Vec<String>,
 }
 

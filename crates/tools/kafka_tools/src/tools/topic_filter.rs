@@ -10,6 +10,8 @@ use crate::failure::{Failure, Result, failed};
 pub(crate) struct TopicFilter(Regex);
 
 impl TopicFilter {
+    /// Compiles the filter.
+    ///
     /// # Errors
     /// The regular expression is invalid.
     pub(crate) fn new(text: &str) -> Result<Self> {
@@ -35,7 +37,7 @@ pub(crate) fn is_internal(topic: &str) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct PartitionFilter {
     topics: TopicFilter,
-    /// First, inclusive, and last, exclusive.
+    /// The ranges of partitions, each with an inclusive start and an exclusive end.
     ranges: Vec<(i32, i32)>,
 }
 
@@ -82,6 +84,7 @@ fn rule(text: &str) -> Result<PartitionFilter> {
         Some((topic, partitions)) => (topic, partitions),
         None => (text, ""),
     };
+
     let number = |part: &str, default: i32| match part {
         "" => Ok(default),
         digits => {
@@ -96,6 +99,7 @@ fn rule(text: &str) -> Result<PartitionFilter> {
             (only, only.saturating_add(1))
         }
     };
+
     if range.0 < 0 || range.1 < 0 {
         return failed(format!("Invalid rule specification: {text}"));
     }

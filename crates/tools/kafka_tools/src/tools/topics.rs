@@ -85,11 +85,11 @@ const ACTIONS: [&str; 5] = ["create", "list", "alter", "describe", "delete"];
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     check(arguments, console)?;
-    act(arguments, console)
+    execute(arguments, console)
         .map_err(|error| error.among_data("Error while executing topic command : ", console))
 }
 
-fn act(arguments: &Arguments, console: &mut Console) -> Result<()> {
+fn execute(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let options = client_options(arguments, console)?;
     block_on(async {
         let admin = connect(options, console).await?;
@@ -113,6 +113,7 @@ fn check(arguments: &Arguments, console: &mut Console) -> Result<()> {
             "Command must include exactly one action: --list, --describe, --create, --alter or --delete",
         );
     }
+
     if arguments.has("create") || arguments.has("alter") {
         if !arguments.has("topic") {
             return usage("Missing required argument \"[topic]\"");
@@ -129,7 +130,8 @@ fn check(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if arguments.has("alter") && !arguments.has("partitions") {
         return usage("Missing required argument \"[partitions]\"");
     }
-    let only = |option: &str, actions: &[&str]| {
+
+    let only_with = |option: &str, actions: &[&str]| {
         if arguments.has(option) {
             ACTIONS
                 .iter()
@@ -139,21 +141,22 @@ fn check(arguments: &Arguments, console: &mut Console) -> Result<()> {
             Ok(())
         }
     };
-    only("config", &["create"])?;
-    only("partitions", &["create", "alter"])?;
-    only("replication-factor", &["create"])?;
-    only("replica-assignment", &["create", "alter"])?;
+    only_with("config", &["create"])?;
+    only_with("partitions", &["create", "alter"])?;
+    only_with("replication-factor", &["create"])?;
+    only_with("replica-assignment", &["create", "alter"])?;
     arguments.exclude("replica-assignment", &["replication-factor"])?;
     if arguments.has("create") {
         arguments.exclude("replica-assignment", &["partitions"])?;
     }
-    only("if-not-exists", &["create"])?;
-    only("if-exists", &["alter", "delete", "describe"])?;
-    only("exclude-internal", &["list", "describe"])?;
-    describe::FILTERS.iter().try_for_each(|filter| only(filter, &["describe"]))?;
+    only_with("if-not-exists", &["create"])?;
+    only_with("if-exists", &["alter", "delete", "describe"])?;
+    only_with("exclude-internal", &["list", "describe"])?;
+    describe::FILTERS.iter().try_for_each(|filter| only_with(filter, &["describe"]))?;
     if arguments.has("topics-with-overrides") {
         arguments.exclude("at-min-isr-partitions", &["topics-with-overrides"])?;
     }
+
     if arguments.has("delete-config") {
         console.error(format_args!(
             "delete-config option is no longer supported and deprecated since version 4.0. The config will be fully removed in \
@@ -175,6 +178,7 @@ async fn create(admin: &Admin, arguments: &Arguments, console: &mut Console) -> 
         };
         topic.configs.insert(name.trim().to_owned(), value.trim().to_owned());
     }
+
     topic.partitions = arguments.parsed("partitions")?;
     topic.replication_factor = arguments.parsed("replication-factor")?;
     if topic.partitions.is_some_and(|partitions| partitions < 1) {
@@ -186,6 +190,7 @@ async fn create(admin: &Admin, arguments: &Arguments, console: &mut Console) -> 
     if let Some(text) = arguments.get("replica-assignment") {
         topic.assignments = assignment(text)?;
     }
+
     if name.contains(['.', '_']) {
         console.line(format_args!(
             "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could collide. \
@@ -207,17 +212,18 @@ async fn create(admin: &Admin, arguments: &Arguments, console: &mut Console) -> 
     }
 }
 
-/// `0:1,1:2`: the brokers of each partition, all with as many replicas.
+/// Parses `0:1,1:2` into the brokers of each partition. All partitions must have the same number of replicas.
 fn assignment(text: &str) -> Result<Vec<Vec<NodeId>>> {
     let mut partitions: Vec<Vec<NodeId>> = Vec::new();
     for part in text.split(',') {
         let number = |id: &str| id.trim().parse().map(NodeId).map_err(|_| id.to_owned());
         let brokers: std::result::Result<Vec<NodeId>, String> = part.split(':').map(number).collect();
         let brokers = brokers.map_err(|id| Failure::Error(format!("For input string: \"{id}\"")))?;
-        if let Some(twice) = (1..brokers.len()).find(|at| brokers[..*at].contains(&brokers[*at])) {
+
+        if let Some(duplicate) = (1..brokers.len()).find(|at| brokers[..*at].contains(&brokers[*at])) {
             return failed(format!(
                 "Partition replica lists may not contain duplicate entries: {}",
-                brokers[twice]
+                brokers[duplicate]
             ));
         }
         if partitions.first().is_some_and(|first| first.len() != brokers.len()) {
@@ -247,13 +253,13 @@ async fn alter(admin: &Admin, arguments: &Arguments) -> Result<()> {
         let topic = described?;
         // The flag names the brokers of all partitions, the request only those of the new ones.
         let new = assignments.get(topic.partitions.len()..).unwrap_or_default();
-        admin.create_partitions(&topic.name, count, new).await.map_err(not_built)?;
+        admin.create_partitions(&topic.name, count, new).await.map_err(reword_unsupported)?;
     }
     Ok(())
 }
 
 /// Rewords the error for an API that the server does not support.
-fn not_built(error: Error) -> Failure {
+fn reword_unsupported(error: Error) -> Failure {
     match error {
         Error::Unsupported(_) => {
             Failure::Error("Adding partitions is not supported by this server.".to_owned())
@@ -272,7 +278,7 @@ async fn delete(admin: &Admin, arguments: &Arguments) -> Result<()> {
     results.into_iter().collect::<std::result::Result<(), Error>>().map_err(Failure::from)
 }
 
-/// Topics whose names match, in order; all without a pattern.
+/// Returns the topics whose names match the pattern, or all topics without a pattern.
 async fn chosen(admin: &Admin, pattern: Option<&str>, no_internal: bool) -> Result<Vec<Arc<str>>> {
     let mut names = admin.list_topics(true).await?;
     if let Some(pattern) = pattern {
@@ -295,7 +301,7 @@ async fn existing(admin: &Admin, arguments: &Arguments) -> Result<Vec<Arc<str>>>
     }
 }
 
-/// The names of the topics with this id.
+/// Returns the name of the topic with this id. With `if_exists`, an unknown id gives no name instead of an error.
 async fn with_id(admin: &Admin, id: TopicId, if_exists: bool) -> Result<Vec<Arc<str>>> {
     let answer = admin.cluster().ask_metadata(None, false).await?;
     let found = answer.topics.into_iter().find(|topic| topic.topic_id == id.0).and_then(|topic| topic.name);

@@ -117,7 +117,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             _ => {
                 let id = arguments.get("transactionalId").unwrap_or_default();
                 let ended = admin.terminate_transaction(id).await;
-                told(ended, format!("Failed to force terminate transactional-id `{id}`"))
+                with_context(ended, format!("Failed to force terminate transactional-id `{id}`"))
             }
         }
     })
@@ -127,7 +127,7 @@ async fn list(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Re
     let longer_than_ms = arguments.parsed::<i64>("duration-filter")?;
     let pattern = arguments.get("transactional-id-pattern");
     let listed = admin.list_transactions(longer_than_ms, pattern).await;
-    let rows = told(listed, "Failed to list transactions".to_owned())?.into_iter().map(|listing| {
+    let rows = with_context(listed, "Failed to list transactions".to_owned())?.into_iter().map(|listing| {
         vec![
             listing.transactional_id,
             listing.coordinator.to_string(),
@@ -142,9 +142,10 @@ async fn list(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Re
 async fn describe(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Result<()> {
     let id = arguments.get("transactional-id").unwrap_or_default();
     let failure = format!("Failed to describe transaction state of transactional-id `{id}`");
-    let known = told(admin.describe_transaction(id).await, failure)?;
+    let known = with_context(admin.describe_transaction(id).await, failure)?;
     let since = |began: i64| (now_ms() - began).to_string();
     let partitions: Vec<String> = known.partitions.iter().map(ToString::to_string).collect();
+
     let row = vec![
         known.coordinator.to_string(),
         id.to_owned(),
@@ -176,7 +177,8 @@ async fn describe_producers(admin: &Admin, arguments: &Arguments, console: &mut 
     let producers = admin.describe_producers(&partition).await;
     let failure = format!("Failed to describe producers for partition {partition}");
     let known = |number: i64| if number < 0 { none() } else { number.to_string() };
-    let rows = told(producers, failure)?.into_iter().map(|producer| {
+
+    let rows = with_context(producers, failure)?.into_iter().map(|producer| {
         vec![
             producer.producer_id.to_string(),
             producer.producer_epoch.to_string(),
@@ -203,8 +205,9 @@ async fn abort(admin: &Admin, arguments: &Arguments) -> Result<()> {
     let failure = format!("Failed to abort transaction in partition {partition}");
     let producer = match arguments.parsed::<i64>("start-offset")? {
         Some(start) => {
-            let producers = told(admin.describe_producers(&partition).await, failure.clone())?;
-            let found = producers.into_iter().find(|one| one.transaction_start == Some(Offset(start)));
+            let producers = with_context(admin.describe_producers(&partition).await, failure.clone())?;
+            let found =
+                producers.into_iter().find(|producer| producer.transaction_start == Some(Offset(start)));
             match found {
                 Some(found) => found,
                 None => {
@@ -216,7 +219,7 @@ async fn abort(admin: &Admin, arguments: &Arguments) -> Result<()> {
         }
         None => named_producer(arguments)?,
     };
-    told(admin.abort_transaction(&partition, producer).await, failure)
+    with_context(admin.abort_transaction(&partition, producer).await, failure)
 }
 
 /// Builds the producer state from the flags, all of which are required.
@@ -247,7 +250,7 @@ fn partition(arguments: &Arguments) -> Result<TopicPartition> {
 }
 
 /// Prefixes an error with the description of the failed operation.
-fn told<T>(result: client::error::Result<T>, failure: String) -> Result<T> {
+fn with_context<T>(result: client::error::Result<T>, failure: String) -> Result<T> {
     result.map_err(|error| Failure::Error(format!("{failure}: {error}")))
 }
 

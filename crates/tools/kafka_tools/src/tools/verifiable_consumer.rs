@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::Tool;
-use super::exceptions::printed;
-use super::verifiable_events::{event, record_event, say};
+use super::exceptions::java_exception;
+use super::verifiable_events::{event, print_event, record_event};
 use crate::bootstrap_check::reach;
 use crate::configuration::{apply, block_on, properties, say_replaced, told_to_end};
 use crate::console::Console;
@@ -71,43 +71,50 @@ pub(crate) const TOOL: Tool = Tool {
 };
 
 /// The logger of Kafka's tool.
-const WHO: &str = "org.apache.kafka.tools.VerifiableConsumer";
+const LOGGER: &str = "org.apache.kafka.tools.VerifiableConsumer";
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
-    let most = arguments.parsed::<i64>("max-messages")?.and_then(|most| usize::try_from(most).ok());
+    let max_messages =
+        arguments.parsed::<i64>("max-messages")?.and_then(|max_messages| usize::try_from(max_messages).ok());
     let mut options = options(arguments, console)?;
     let close_timeout = Duration::from_millis(arguments.parsed("close-timeout")?.unwrap_or(30_000));
     let (topic, verbose) = (arguments.get("topic").unwrap_or_default(), arguments.has("verbose"));
+
     block_on(async {
         reach(&mut options.client, console).await?;
         let mut consumer = options.build().await?;
-        say(event("startup_complete", json!({})), console);
-        let (tell, mut told) = unbounded_channel();
-        consumer.on_rebalance(Listener(tell))?;
+        print_event(event("startup_complete", json!({})), console);
+
+        let (sender, mut rebalance_events) = unbounded_channel();
+        consumer.on_rebalance(Listener(sender))?;
         consumer.subscribe([topic])?;
-        let reading = Reading { left: most, verbose, auto_commit: arguments.has("enable-autocommit") };
-        let done = reading.run(&mut consumer, &mut told, console).await;
+        let reading =
+            Reading { left: max_messages, verbose, auto_commit: arguments.has("enable-autocommit") };
+        let done = reading.run(&mut consumer, &mut rebalance_events, console).await;
+
         let requested = || event("shutdown_requested", json!({}));
         let interrupted = matches!(done, Ok(false));
         if interrupted {
-            say(requested(), console);
+            print_event(requested(), console);
         }
         if let Err(error) = done {
             console.log(
                 "ERROR",
-                WHO,
+                LOGGER,
                 format_args!("Error during processing, terminating consumer process: "),
             );
-            console.error(format_args!("{}", printed(&error)));
+            console.error(format_args!("{}", java_exception(&error)));
         }
+
         // A failure to leave the group does not change the result.
         let _ = tokio::time::timeout(close_timeout, consumer.close()).await;
-        while let Ok(event) = told.try_recv() {
-            say(event, console);
+        while let Ok(event) = rebalance_events.try_recv() {
+            print_event(event, console);
         }
-        say(event("shutdown_complete", json!({})), console);
+
+        print_event(event("shutdown_complete", json!({})), console);
         if !interrupted {
-            say(requested(), console);
+            print_event(requested(), console);
         }
         Ok(())
     })
@@ -118,6 +125,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Consu
         return failed("Options --consumer.config and --command-config are mutually exclusive.");
     }
     say_replaced("consumer.config", arguments, console);
+
     let protocol = arguments.get("group-protocol").unwrap_or("classic");
     let assignor = match protocol.eq_ignore_ascii_case("consumer") {
         true => ("group.remote.assignor", arguments.get("group-remote-assignor")),
@@ -139,6 +147,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Consu
     ] {
         all.extend(value.map(|value| (name.to_owned(), value.to_owned())));
     }
+
     let mut options = Secured::from(ConsumerOptions::new(""));
     apply(&all, console, |name, value| options.set(name, value))?;
     Ok(options)
@@ -160,7 +169,8 @@ impl RebalanceListener for Listener {
 }
 
 fn list(partitions: &[TopicPartition]) -> Vec<Value> {
-    let row = |one: &TopicPartition| json!({"topic": &*one.topic, "partition": one.partition.0});
+    let row =
+        |partition: &TopicPartition| json!({"topic": &*partition.topic, "partition": partition.partition.0});
     partitions.iter().map(row).collect()
 }
 
@@ -176,7 +186,7 @@ impl Reading {
     async fn run(
         mut self,
         consumer: &mut Consumer,
-        told: &mut UnboundedReceiver<Value>,
+        rebalance_events: &mut UnboundedReceiver<Value>,
         console: &mut Console,
     ) -> client::error::Result<bool> {
         let mut end = std::pin::pin!(told_to_end());
@@ -186,24 +196,25 @@ impl Reading {
                 loop {
                     tokio::select! {
                         biased;
-                        Some(event) = told.recv() => say(event, console),
+                        Some(event) = rebalance_events.recv() => print_event(event, console),
                         () = &mut end => return Ok(false),
                         records = &mut poll => break records?,
                     }
                 }
             };
-            let offsets = self.tell(&records, console);
+
+            let offsets = self.report_records(&records, console);
             if !self.auto_commit {
                 let committed =
                     consumer.commit_offsets(offsets.iter().cloned().collect::<HashMap<_, _>>()).await;
-                say(committed_event(&offsets, committed.err()), console);
+                print_event(committed_event(&offsets, committed.err()), console);
             }
         }
         Ok(true)
     }
 
     /// Prints the events for polled records, and returns the offsets to commit.
-    fn tell(
+    fn report_records(
         &mut self,
         records: &[ConsumerRecord],
         console: &mut Console,
@@ -216,6 +227,7 @@ impl Reading {
                 None => partitions.push((partition, vec![record])),
             }
         }
+
         let (mut summaries, mut offsets) = (Vec::new(), Vec::new());
         for (partition, mut records) in partitions {
             records.truncate(self.left.unwrap_or(usize::MAX));
@@ -226,12 +238,13 @@ impl Reading {
             }));
             offsets.push((partition, OffsetAndMetadata::new(Offset(last.offset.0 + 1))));
             if self.verbose {
-                records.iter().for_each(|record| say(record_event(record), console));
+                records.iter().for_each(|record| print_event(record_event(record), console));
             }
             self.left = self.left.map(|left| left - records.len());
         }
+
         let consumed = json!({"count": records.len(), "partitions": summaries});
-        say(event("records_consumed", consumed), console);
+        print_event(event("records_consumed", consumed), console);
         offsets
     }
 }

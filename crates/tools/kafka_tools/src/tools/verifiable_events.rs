@@ -16,12 +16,12 @@ pub(super) fn event(name: &str, fields: Value) -> Value {
 }
 
 /// Prints an event and flushes, since tests read events as they happen.
-pub(super) fn say(event: Value, console: &mut Console) {
+pub(super) fn print_event(event: Value, console: &mut Console) {
     console.line(format_args!("{event}"));
     console.flush();
 }
 
-/// One consumed record.
+/// Builds the event for one consumed record.
 pub(super) fn record_event(record: &ConsumerRecord) -> Value {
     let text = |bytes: &Option<bytes::Bytes>| {
         bytes.as_ref().map(|bytes| String::from_utf8_lossy(bytes).into_owned())

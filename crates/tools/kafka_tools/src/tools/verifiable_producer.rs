@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use super::Tool;
 use super::exceptions::class;
-use super::verifiable_events::{event, say};
+use super::verifiable_events::{event, print_event};
 use crate::bootstrap_check::reach;
 use crate::configuration::{apply, block_on, properties, say_replaced, told_to_end};
 use crate::console::Console;
@@ -91,6 +91,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Produ
         return failed("Options --producer.config and --command-config are mutually exclusive.");
     }
     say_replaced("producer.config", arguments, console);
+
     let setting = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     let mut all = vec![
         setting("bootstrap.servers", arguments.get("bootstrap-server").unwrap_or_default()),
@@ -105,11 +106,12 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Produ
 }
 
 async fn produce(producer: Producer, mut work: Work, console: &mut Console) -> Result<()> {
-    say(event("startup_complete", json!({})), console);
+    print_event(event("startup_complete", json!({})), console);
     let start = Instant::now();
     let (report, mut reports) = mpsc::unbounded_channel();
     let (mut sent, mut acked) = (0, 0);
     let mut end = std::pin::pin!(told_to_end());
+
     'send: while sent < work.records {
         let key = work.keys.map(|keys| (sent % keys.max(1)).to_string());
         let value = work.prefix.map_or_else(|| sent.to_string(), |prefix| format!("{prefix}.{sent}"));
@@ -119,14 +121,17 @@ async fn produce(producer: Producer, mut work: Work, console: &mut Console) -> R
         if let Some(time) = &mut work.create_time {
             *time += i64::try_from(start.elapsed().as_millis()).unwrap_or(0);
         }
+
         sent += 1;
-        let told = report.clone();
+        let sender = report.clone();
         let (kept_key, kept_value) = (key.clone(), value.clone());
-        let on_delivery = move |result| drop(told.send(Sent { key, value, result }));
+        let on_delivery = move |result| drop(sender.send(Sent { key, value, result }));
         if let Err(error) = producer.send_then(record, on_delivery).await {
             let refused = Sent { key: kept_key, value: kept_value, result: Err(error) };
-            tell(refused, &work.topic, &mut acked, console);
+            report_result(refused, &work.topic, &mut acked, console);
         }
+
+        // Results are printed while the next record is not yet due.
         let due = match u32::try_from(work.throughput) {
             Ok(throughput) if throughput > 0 => {
                 start + Duration::from_secs_f64(sent as f64 / f64::from(throughput))
@@ -137,26 +142,28 @@ async fn produce(producer: Producer, mut work: Work, console: &mut Console) -> R
             tokio::select! {
                 biased;
                 () = &mut end => break 'send,
-                Some(sent) = reports.recv() => tell(sent, &work.topic, &mut acked, console),
+                Some(sent) = reports.recv() => report_result(sent, &work.topic, &mut acked, console),
                 () = tokio::time::sleep_until(due.into()) => break,
             }
         }
     }
+
     let closed = producer.close().await;
     drop(report);
     while let Some(sent) = reports.recv().await {
-        tell(sent, &work.topic, &mut acked, console);
+        report_result(sent, &work.topic, &mut acked, console);
     }
-    say(event("shutdown_complete", json!({})), console);
+
+    print_event(event("shutdown_complete", json!({})), console);
     let average = 1000.0 * (acked as f64 / start.elapsed().as_millis().max(1) as f64);
     let total = json!({
         "sent": sent, "acked": acked, "target_throughput": work.throughput, "avg_throughput": average,
     });
-    say(event("tool_data", total), console);
+    print_event(event("tool_data", total), console);
     Ok(closed?)
 }
 
-fn tell(sent: Sent, topic: &str, acked: &mut u64, console: &mut Console) {
+fn report_result(sent: Sent, topic: &str, acked: &mut u64, console: &mut Console) {
     let (key, value) = (sent.key, sent.value);
     let event = match sent.result {
         Ok(metadata) => {
@@ -172,5 +179,5 @@ fn tell(sent: Sent, topic: &str, acked: &mut u64, console: &mut Console) {
             event("producer_send_error", fields)
         }
     };
-    say(event, console);
+    print_event(event, console);
 }

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::Tool;
-use super::exceptions::printed;
-use super::verifiable_events::{event, record_event, say};
+use super::exceptions::java_exception;
+use super::verifiable_events::{event, print_event, record_event};
 use crate::bootstrap_check::reach;
 use crate::configuration::{apply, block_on, properties, told_to_end};
 use crate::console::Console;
@@ -85,13 +85,14 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         "async" => Commit::Async,
         other => return failed(format!("--acknowledgement-mode must be auto, sync or async, not {other}")),
     };
+
     let mut configs = properties(arguments, &["command-config"], &[])?;
     for (flag, name) in [("group-id", "group.id"), ("bootstrap-server", "bootstrap.servers")] {
         configs.extend(arguments.get(flag).map(|value| (name.to_owned(), value.to_owned())));
     }
     let pattern = ack_pattern(arguments)?;
     if !pattern.is_empty() {
-        if matches!(commit, Commit::Auto) || pattern.iter().all(|one| *one == AcknowledgeType::Renew) {
+        if matches!(commit, Commit::Auto) || pattern.iter().all(|entry| *entry == AcknowledgeType::Renew) {
             return failed(
                 "--ack-pattern needs --acknowledgement-mode sync or async, and an entry other than renew",
             );
@@ -100,10 +101,12 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
     let mut options = Secured::from(ShareConsumerOptions::new("", ""));
     apply(&configs, console, |name, value| options.set(name, value))?;
+
     block_on(async {
         reach(&mut options.client, console).await?;
         let mut consumer = options.build().await?;
-        say(event("startup_complete", json!({})), console);
+        print_event(event("startup_complete", json!({})), console);
+
         let mut reading = Reading {
             arguments,
             commit,
@@ -116,18 +119,20 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             done = reading.run(&mut consumer, console) => done,
             () = told_to_end() => Ok(()),
         };
+
         if let Err(error) = done {
             console.log(
                 "ERROR",
                 LOGGER,
                 format_args!("Error during processing, terminating share consumer process: "),
             );
-            console.error(format_args!("{}", printed(&error)));
+            console.error(format_args!("{}", java_exception(&error)));
         }
+
         // Failed acknowledgements are reported as events.
         let _ = consumer.close().await;
         reading.report_results(console);
-        say(event("shutdown_complete", json!({})), console);
+        print_event(event("shutdown_complete", json!({})), console);
         Ok(())
     })
 }
@@ -155,8 +160,12 @@ impl Reading<'_> {
                 (self.arguments.get("group-id").unwrap_or_default(), strategy.to_lowercase());
             let change = ("share.auto.offset.reset".to_owned(), ConfigChange::Set(strategy.clone()));
             Admin::of(consumer.cluster().clone()).alter_config(ResourceType::Group, group, &[change]).await?;
-            say(event("offset_reset_strategy_set", json!({"offsetResetStrategy": strategy})), console);
+            print_event(
+                event("offset_reset_strategy_set", json!({"offsetResetStrategy": strategy})),
+                console,
+            );
         }
+
         consumer.subscribe(self.arguments.get("topic"))?;
         while self.left != Some(0) {
             let records = tokio::select! {
@@ -169,6 +178,7 @@ impl Reading<'_> {
             };
             self.report_results(console);
             self.report_records(&records, console);
+
             for record in records.iter().filter(|_| !self.pattern.is_empty()) {
                 let key = (record.partition.0, record.offset.0);
                 let renewals = self.renewals.remove(&key).unwrap_or(0);
@@ -178,6 +188,7 @@ impl Reading<'_> {
                 }
                 consumer.acknowledge(record, outcome)?;
             }
+
             match self.commit {
                 Commit::Auto => {}
                 Commit::Sync => drop(consumer.commit().await),
@@ -189,15 +200,15 @@ impl Reading<'_> {
 
     fn report_records(&self, records: &[ShareRecord], console: &mut Console) {
         if self.arguments.has("verbose") {
-            records.iter().for_each(|record| say(record_event(record), console));
+            records.iter().for_each(|record| print_event(record_event(record), console));
         }
         let partitions = records
-            .chunk_by(|one, next| (&one.topic, one.partition) == (&next.topic, next.partition))
+            .chunk_by(|record, next| (&record.topic, record.partition) == (&next.topic, next.partition))
             .map(|records| {
                 let offsets: Vec<_> = records.iter().map(|record| record.offset).collect();
                 summary(&records[0].topic, records[0].partition.0, &offsets)
             });
-        say(
+        print_event(
             event(
                 "records_consumed",
                 json!({"count": records.len(), "partitions": partitions.collect::<Vec<_>>()}),
@@ -220,7 +231,7 @@ impl Reading<'_> {
             Ok(()) => self.left = self.left.map(|left| left.saturating_sub(offsets.len())),
             Err(error) => fields["error"] = error.to_string().into(),
         }
-        say(event("offsets_acknowledged", fields), console);
+        print_event(event("offsets_acknowledged", fields), console);
     }
 }
 

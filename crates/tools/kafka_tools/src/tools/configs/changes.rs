@@ -33,7 +33,7 @@ fn check_key(key: &str) -> Result<()> {
     failed(format!("Invalid character found for config key: {key}"))
 }
 
-/// `k1=v1,k2=[v1,v2]`: commas and equals signs inside of brackets belong to the value.
+/// Parses `k1=v1,k2=[v1,v2]`. Commas and equals signs inside brackets belong to the value.
 fn parse(text: &str) -> Result<Vec<(String, String)>> {
     let pair = |entry: &str| match split(entry, '=').as_slice() {
         [name, value] => Some((name.trim().to_owned(), unbracketed(name, value))),
@@ -49,7 +49,8 @@ fn parse(text: &str) -> Result<Vec<(String, String)>> {
     }
 }
 
-/// Kafka's tool drops all brackets, which would silently change a password.
+/// Removes the brackets from a value. Kafka's tool drops all brackets, which would silently change a password, so a
+/// security config loses only its outer pair.
 fn unbracketed(name: &str, value: &str) -> String {
     match value.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         Some(inner) if ["SCRAM-", "ssl.", "sasl."].iter().any(|part| name.contains(part)) => {
@@ -71,7 +72,10 @@ fn bracketed(text: &str) -> Option<String> {
         pair.push_str(&format!(",{entry}"));
         *several = true;
     }
-    pairs.iter().find(|(_, several)| *several)?;
+
+    if !pairs.iter().any(|(_, several)| *several) {
+        return None;
+    }
     let pair = |(pair, several): (String, bool)| match pair.split_once('=').filter(|_| several) {
         Some((name, values)) => format!("{name}=[{values}]"),
         None => pair,

@@ -57,6 +57,7 @@ impl Entity {
                 "--entity-{type,name,default} should not be used in conjunction with specific entity flags",
             );
         }
+
         let kinds: Vec<&str> = arguments.each("entity-type").collect();
         let entity = match (kinds.as_slice(), short.as_slice()) {
             ([], []) if defaults => Self { kind: ResourceType::Broker, name: Some(String::new()) },
@@ -92,7 +93,6 @@ impl Entity {
 fn named(kind: &str) -> Result<ResourceType> {
     match from_plural(kind) {
         Some(kind) => Ok(kind),
-
         None => failed(format!(
             "Invalid entity type {kind}, the entity type must be one of {ALL} with a --bootstrap-server or \
              --bootstrap-controller argument"

@@ -36,6 +36,7 @@ impl Selection {
             .collect();
         let mut parts: Vec<_> =
             kinds.iter().flatten().map(|kind| (*kind, names.next().unwrap_or(Name::Any))).collect();
+
         for kind in KINDS {
             parts.extend(
                 arguments
@@ -44,6 +45,7 @@ impl Selection {
                     .map(|value| (kind, name(value))),
             );
         }
+
         let has_others = kinds.contains(&None)
             || ["topic", "broker", "broker-defaults", "broker-logger", "client-metrics", "group"]
                 .iter()
@@ -70,16 +72,16 @@ impl Selection {
             admin.describe_client_quotas().await?.iter().filter(|(entity, _)| self.selects(entity))
         {
             let names = KINDS.iter().filter_map(|(_, kind, word)| {
-                Some(
-                    entity
-                        .get(*kind)?
-                        .as_ref()
-                        .map_or_else(|| format!("the default {word}"), |name| format!("{word} '{name}'")),
-                )
+                Some(match entity.get(*kind)? {
+                    Some(name) => format!("{word} '{name}'"),
+                    None => format!("the default {word}"),
+                })
             });
             let quotas = quotas.iter().map(|(key, value)| format!("{key}={}", Value::Double(*value)));
             console.line(format_args!("Quota configs for {} are {}", join(names), join(quotas)));
         }
+
+        // Only users have SCRAM credentials.
         let [((_, USER, _), name @ (Name::Any | Name::Exactly(_)))] = &self.0[..] else { return Ok(()) };
         for (user, credentials) in admin.describe_scram_users().await? {
             if [Name::Any, Name::Exactly(user.clone())].contains(name) {
@@ -106,11 +108,13 @@ impl Selection {
             Name::Default => Ok((kind.1.to_owned(), None)),
             Name::Any => failed("An entity-name or default entity must be specified with --alter of users, clients, brokers or ips"),
         }).collect::<Result<QuotaEntity>>()?;
+
         if changes.is_empty() {
             return failed(
                 "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter",
             );
         }
+
         let (mut quotas, mut credentials) = (Vec::new(), Vec::new());
         for (key, change) in changes {
             let value = if let ConfigChange::Set(value) = change { Some(value.as_str()) } else { None };
@@ -124,18 +128,17 @@ impl Selection {
                         "Only quota and SCRAM credential configs can be altered here. Unexpected config name: {key}"
                     ));
                 }
-                (None, _) => quotas.push((
-                    key.as_str(),
-                    value
-                        .map(|text| {
-                            text.parse().or_else(|_| {
-                                failed(format!("Cannot parse quota configuration value for {key}: {text}"))
-                            })
+                (None, _) => {
+                    let parse = |text: &str| {
+                        text.parse().or_else(|_| {
+                            failed(format!("Cannot parse quota configuration value for {key}: {text}"))
                         })
-                        .transpose()?,
-                )),
+                    };
+                    quotas.push((key.as_str(), value.map(parse).transpose()?));
+                }
             }
         }
+
         if !quotas.is_empty() {
             admin.alter_client_quotas(entity, &quotas).await?;
         }
@@ -147,6 +150,7 @@ impl Selection {
                 None => admin.delete_scram_password(user, mechanism).await?,
             }
         }
+
         match &self.0[0] {
             ((word, ..), Name::Exactly(name)) => {
                 console.line(format_args!("Completed updating config for {word} {name}."))

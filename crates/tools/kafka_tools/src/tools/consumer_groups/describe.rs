@@ -1,4 +1,4 @@
-//! `--describe`: a table for each group, of its partitions, its members, or itself.
+//! `--describe`: prints a table for each group, of its partitions, its members or its state.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -9,9 +9,9 @@ use client::{Admin, OffsetSpec, TopicPartition};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
 use crate::flags::Arguments;
-use crate::tools::exceptions::printed;
-use crate::tools::group_admin::{by_topic, nested, or_missing, print_paragraph as print};
-use crate::tools::hash_order::walked_names;
+use crate::tools::exceptions::java_exception;
+use crate::tools::group_admin::{by_topic, execution_exception, or_missing, print_paragraph as print};
+use crate::tools::hash_order::names_in_hash_order;
 use crate::tools::table::{Width, table};
 
 pub(super) async fn run(
@@ -20,22 +20,23 @@ pub(super) async fn run(
     arguments: &Arguments,
     console: &mut Console,
 ) -> Result<()> {
-    let names = walked_names(groups.iter().map(String::as_str));
+    let names = names_in_hash_order(groups.iter().map(String::as_str));
     let mut described = admin.describe_consumer_groups(&names).await;
     let mut groups = BTreeMap::new();
     for name in names {
         let group = described.remove(name).expect("each group has a result");
-        groups.insert(name, group.map_err(|error| Failure::Error(printed(&error)))?);
+        groups.insert(name, group.map_err(|error| Failure::Error(java_exception(&error)))?);
     }
+
     let verbose = arguments.has("verbose");
     if arguments.has("members") {
         for group in groups.values() {
-            say_state(group, console)?;
+            print_state(group, console)?;
             print(&members(group, verbose), console);
         }
     } else if arguments.has("state") {
         for group in groups.values() {
-            if say_state(group, console)? {
+            if print_state(group, console)? {
                 print(&state(group, verbose), console);
             }
         }
@@ -46,7 +47,7 @@ pub(super) async fn run(
             tables.push((group, rows(admin, group).await?));
         }
         for (group, rows) in tables {
-            if say_state(group, console)? && !rows.is_empty() {
+            if print_state(group, console)? && !rows.is_empty() {
                 print(&offsets(&group.group_id, &rows, verbose), console);
             }
         }
@@ -55,7 +56,7 @@ pub(super) async fn run(
 }
 
 /// Prints a notice about the group's state. Returns false if no table should follow.
-fn say_state(group: &ConsumerGroupDescription, console: &mut Console) -> Result<bool> {
+fn print_state(group: &ConsumerGroupDescription, console: &mut Console) -> Result<bool> {
     let name = &group.group_id;
     match group.state {
         GroupState::Dead => {
@@ -82,7 +83,7 @@ struct Row<'a> {
     partition: TopicPartition,
     committed: Option<CommittedOffset>,
     end: Option<Offset>,
-    /// The member to which it is assigned.
+    /// The member to which the partition is assigned.
     member: Option<&'a MemberDescription>,
 }
 
@@ -90,7 +91,9 @@ struct Row<'a> {
 async fn rows<'a>(admin: &Admin, group: &'a ConsumerGroupDescription) -> Result<Vec<Row<'a>>> {
     let mut committed = admin.list_consumer_group_offsets(&[&group.group_id]).await;
     let committed = committed.remove(&group.group_id).expect("each group has a result");
-    let committed: BTreeMap<_, _> = committed.map_err(|error| nested(&error))?.into_iter().collect();
+    let committed: BTreeMap<_, _> =
+        committed.map_err(|error| execution_exception(&error))?.into_iter().collect();
+
     let mut readers: Vec<_> = group.members.iter().filter(|member| !member.assignment.is_empty()).collect();
     readers.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
     let mut read = HashSet::new();
@@ -101,7 +104,13 @@ async fn rows<'a>(admin: &Admin, group: &'a ConsumerGroupDescription) -> Result<
         partitions.sort();
         rows.extend(partitions.into_iter().map(|partition| (partition, Some(member))));
     }
-    rows.extend(committed.keys().filter(|one| !read.contains(one)).map(|one| (one.clone(), None)));
+    rows.extend(
+        committed
+            .keys()
+            .filter(|partition| !read.contains(partition))
+            .map(|partition| (partition.clone(), None)),
+    );
+
     let ends = ends(admin, rows.iter().map(|(partition, _)| partition)).await?;
     let row = |(partition, member)| {
         let (committed, end) = (committed.get(&partition).cloned(), ends.get(&partition).copied());
@@ -119,9 +128,10 @@ async fn ends(
     let mut topics: Vec<_> = partitions.iter().map(|partition| partition.topic.clone()).collect();
     topics.sort_unstable();
     topics.dedup();
+
     let mut asked = Vec::new();
-    for topic in admin.describe_topics(&topics).await.map_err(|error| nested(&error))? {
-        let topic = topic.map_err(|error| nested(&error))?;
+    for topic in admin.describe_topics(&topics).await.map_err(|error| execution_exception(&error))? {
+        let topic = topic.map_err(|error| execution_exception(&error))?;
         for row in topic.partitions.iter().filter(|row| row.leader.is_some()) {
             let partition = TopicPartition { topic: topic.name.clone(), partition: row.index };
             if partitions.contains(&partition) {
@@ -129,10 +139,11 @@ async fn ends(
             }
         }
     }
-    let listed = admin.list_offsets(&asked).await.map_err(|error| nested(&error))?;
-    let end = |(partition, one): (_, client::error::Result<client::admin::ListedOffset>)| match one {
-        Ok(one) => Ok((partition, one.offset)),
-        Err(error) => Err(nested(&error)),
+
+    let listed = admin.list_offsets(&asked).await.map_err(|error| execution_exception(&error))?;
+    let end = |(partition, result): (_, client::error::Result<client::admin::ListedOffset>)| match result {
+        Ok(result) => Ok((partition, result.offset)),
+        Err(error) => Err(execution_exception(&error)),
     };
     listed.into_iter().map(end).collect()
 }
@@ -166,6 +177,7 @@ fn offsets(group: &str, rows: &[Row<'_>], verbose: bool) -> Vec<String> {
             ]
         })
         .collect();
+
     if verbose {
         columns.insert(3, ("LEADER-EPOCH", Width::Fixed(15)));
         for (cells, row) in cells.iter_mut().zip(rows) {
@@ -177,11 +189,12 @@ fn offsets(group: &str, rows: &[Row<'_>], verbose: bool) -> Vec<String> {
 }
 
 fn members(group: &ConsumerGroupDescription, verbose: bool) -> Vec<String> {
-    let named = group.members.iter().any(|member| member.group_instance_id.is_some());
-    let speaks = |upgraded| group.members.iter().any(|member| member.upgraded == Some(upgraded));
-    let mixed = speaks(true) && speaks(false);
+    let has_static_members = group.members.iter().any(|member| member.group_instance_id.is_some());
+    let has_member = |upgraded| group.members.iter().any(|member| member.upgraded == Some(upgraded));
+    let has_both_protocols = has_member(true) && has_member(false);
+
     let mut columns = vec![("GROUP", Width::Least(15)), ("CONSUMER-ID", Width::Least(15))];
-    columns.extend(named.then_some(("GROUP-INSTANCE-ID", Width::Least(17))));
+    columns.extend(has_static_members.then_some(("GROUP-INSTANCE-ID", Width::Least(17))));
     columns.extend([
         ("HOST", Width::Least(15)),
         ("CLIENT-ID", Width::Least(15)),
@@ -194,14 +207,15 @@ fn members(group: &ConsumerGroupDescription, verbose: bool) -> Vec<String> {
             ("TARGET-EPOCH", Width::Fixed(15)),
             ("TARGET-ASSIGNMENT", Width::Least(20)),
         ]);
-        columns.extend(mixed.then_some(("UPGRADED", Width::Fixed(0))));
+        columns.extend(has_both_protocols.then_some(("UPGRADED", Width::Fixed(0))));
     } else {
         // Kafka's lines end with a blank here.
         columns.push(("", Width::Fixed(0)));
     }
+
     let row = |member: &MemberDescription| {
         let mut cells = vec![group.group_id.clone(), member.member_id.clone()];
-        cells.extend(named.then(|| member.group_instance_id.clone().unwrap_or_default()));
+        cells.extend(has_static_members.then(|| member.group_instance_id.clone().unwrap_or_default()));
         cells.extend([member.host.clone(), member.client_id.clone(), member.assignment.len().to_string()]);
         if verbose {
             cells.extend([
@@ -210,7 +224,7 @@ fn members(group: &ConsumerGroupDescription, verbose: bool) -> Vec<String> {
                 or_missing(group.target_assignment_epoch),
                 or_missing(by_topic(member.target_assignment.as_deref().unwrap_or_default())),
             ]);
-            cells.extend(mixed.then(|| or_missing(member.upgraded)));
+            cells.extend(has_both_protocols.then(|| or_missing(member.upgraded)));
         } else {
             cells.push(String::new());
         }
@@ -234,6 +248,7 @@ fn state(group: &ConsumerGroupDescription, verbose: bool) -> Vec<String> {
         or_missing((!group.assignor.is_empty()).then_some(&group.assignor)),
         group.state.to_string(),
     ];
+
     if verbose {
         columns.extend([("GROUP-EPOCH", Width::Fixed(15)), ("TARGET-ASSIGNMENT-EPOCH", Width::Fixed(25))]);
         row.extend([or_missing(group.group_epoch), or_missing(group.target_assignment_epoch)]);

@@ -63,7 +63,8 @@ impl Decoder {
         Ok(Some(Self::Plain { key: class(classes[0])?, value: class(classes[1])? }))
     }
 
-    /// Returns the key and value as text, or `None` for an absent one. A decoding error replaces one of them.
+    /// Returns the key and the value as text, each `None` if it is absent. For a record that cannot be decoded, the
+    /// error's text takes the place of the key or the value.
     ///
     /// # Errors
     /// An error that aborts the dump.

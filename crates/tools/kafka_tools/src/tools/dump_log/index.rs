@@ -5,7 +5,7 @@
 //! .timeindex  | timestamp: i64 | offset - base offset: i32 |            12
 //! .txnindex   | version: i16 | producer id | first | last | LSO: i64 |  34
 //! ```
-//! The file of an active segment is longer than its entries: the rest is zeros.
+//! The index file of an active segment is longer than its entries, and the rest is zeros.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,11 +32,11 @@ fn be_i64(bytes: &[u8]) -> i64 {
     i64::from_be_bytes(*bytes.first_chunk().expect("entries are long enough"))
 }
 
-fn sane(path: &Path, console: &mut Console) {
+fn print_sanity_passed(path: &Path, console: &mut Console) {
     console.line(format_args!("{} passed sanity check.", path.display()));
 }
 
-/// Prints an offset index; `check` is: only verify, only check sanity, the largest batch to compare with.
+/// Prints an offset index, and compares it with its segment. Batches larger than `max_batch` bytes are not compared.
 pub(super) fn dump_offsets(
     path: &Path,
     base: Offset,
@@ -49,6 +49,7 @@ pub(super) fn dump_offsets(
         console.line(format_args!("{} is empty.", path.display()));
         return Ok(());
     }
+
     if sanity_only {
         if bytes.len() % OFFSET_ENTRY != 0 {
             return failed(format!(
@@ -57,13 +58,16 @@ pub(super) fn dump_offsets(
                 bytes.len()
             ));
         }
-        sane(path, console);
+        print_sanity_passed(path, console);
         return Ok(());
     }
+
     let mut segment = Segment::open(&path.with_extension("log"))?;
     let mut mismatches = BTreeMap::new();
     for (place, entry) in bytes.as_chunks::<OFFSET_ENTRY>().0.iter().enumerate() {
         let (offset, position) = (base.plus(be_i32(entry).into()), be_i32(&entry[4..]));
+
+        // The zeros after the last entry begin here.
         if offset == base && place > 0 {
             break;
         }
@@ -86,7 +90,7 @@ fn last_offset_at(segment: &mut Segment, position: i32, limit: Option<u64>) -> O
     Batch::parse(&bytes).ok().map(|batch| batch.last_offset())
 }
 
-/// Prints a time index; `check` is: only verify, only check sanity.
+/// Prints a time index, and compares it with its segment.
 pub(super) fn dump_times(
     path: &Path,
     base: Offset,
@@ -98,13 +102,15 @@ pub(super) fn dump_times(
     let entry = |entry: &[u8; TIME_ENTRY]| (be_i64(entry), base.plus(be_i32(&entry[8..]).into()));
     if sanity_only {
         check_times(path, base, &bytes)?;
-        sane(path, console);
+        print_sanity_passed(path, console);
         return Ok(());
     }
+
     let mut batches = Batches::read(&path.with_extension("log"))?;
     let (mut mismatches, mut out_of_order, mut not_found) = (Vec::new(), Vec::new(), Vec::new());
-    let mut before = NO_TIMESTAMP;
+    let mut previous_timestamp = NO_TIMESTAMP;
     for (place, (timestamp, offset)) in bytes.as_chunks().0.iter().map(entry).enumerate() {
+        // The zeros after the last entry begin here.
         if offset == base && place > 0 {
             break;
         }
@@ -115,8 +121,8 @@ pub(super) fn dump_times(
                 if newest != timestamp {
                     mismatches.push((timestamp, newest));
                 }
-                if before >= timestamp {
-                    out_of_order.push((timestamp, before));
+                if previous_timestamp >= timestamp {
+                    out_of_order.push((timestamp, previous_timestamp));
                 }
             }
             found => not_found.push((offset, found.map_or(Offset::NONE, |(last, _)| last))),
@@ -124,8 +130,9 @@ pub(super) fn dump_times(
         if !verify_only {
             console.line(format_args!("timestamp: {timestamp} offset: {offset}"));
         }
-        before = timestamp;
+        previous_timestamp = timestamp;
     }
+
     report.add(Fault::TimeMismatch, path, mismatches);
     report.add(Fault::TimeOrder, path, out_of_order);
     report.add(Fault::OffsetNotFound, path, not_found);
@@ -149,6 +156,7 @@ fn check_times(path: &Path, base: Offset, bytes: &[u8]) -> Result<()> {
             ));
         }
     }
+
     match bytes.len() % TIME_ENTRY {
         0 => Ok(()),
         _ => failed(format!(
@@ -162,25 +170,25 @@ fn check_times(path: &Path, base: Offset, bytes: &[u8]) -> Result<()> {
 /// The batches of a segment, for checking a time index.
 struct Batches {
     segment: Segment,
-    /// Last offset and position of each.
-    places: Vec<(Offset, u64)>,
+    /// The last offset and the file position of each batch.
+    positions: Vec<(Offset, u64)>,
     decompressors: Decompressors,
 }
 
 impl Batches {
     fn read(path: &Path) -> Result<Self> {
         let mut segment = Segment::open(path)?;
-        let mut places = Vec::new();
+        let mut positions = Vec::new();
         while let Some((position, bytes)) = segment.next(None).map_err(|error| unreadable(path, &error))? {
             let Ok(batch) = Batch::parse(&bytes) else { break };
-            places.push((batch.last_offset(), position));
+            positions.push((batch.last_offset(), position));
         }
-        Ok(Self { segment, places, decompressors: Decompressors::new() })
+        Ok(Self { segment, positions, decompressors: Decompressors::new() })
     }
 
     /// Returns the last offset and position of the first batch that ends at or after `offset`.
     fn ending_from(&self, offset: Offset) -> Option<(Offset, u64)> {
-        self.places.get(self.places.partition_point(|(last, _)| *last < offset)).copied()
+        self.positions.get(self.positions.partition_point(|(last, _)| *last < offset)).copied()
     }
 
     /// The largest timestamp of the records of the batch at `position`.

@@ -54,7 +54,7 @@ fn line(entry: &ProducerEntry) -> String {
     );
     if entry.last_offset >= 0 {
         let first = entry.last_sequence.wrapping_sub(entry.offset_delta);
-        // Sequences wrap to 0 after the greatest.
+        // Sequence numbers wrap to 0 after `i32::MAX`.
         let first = if first < 0 { first.wrapping_add(i32::MAX).wrapping_add(1) } else { first };
         line.push_str(&format!(
             " firstSequence: {first} lastSequence: {} lastOffset: {} offsetDelta: {} timestamp: {}",

@@ -19,9 +19,9 @@ use crate::progress;
 
 /// How much is printed.
 pub(super) struct Depth {
-    /// Each record, not only each batch.
+    /// Whether each record is printed, and not only each batch.
     pub(super) deep: bool,
-    /// Keys and values.
+    /// The decoder of keys and values, if those are printed.
     pub(super) contents: Option<Decoder>,
     /// Print only the key and value of each record.
     pub(super) skip_metadata: bool,
@@ -30,7 +30,7 @@ pub(super) struct Depth {
 /// The size limit of a decompressed batch, against decompression bombs.
 pub(crate) const DECOMPRESSED_LIMIT: usize = 1 << 30;
 
-/// Batches of a file, one after another.
+/// Reads the batches of a file, one after another.
 pub(crate) struct Segment {
     file: File,
     length: u64,
@@ -44,7 +44,7 @@ impl Segment {
         Ok(Self { file, length, position: 0 })
     }
 
-    /// Bytes of the file.
+    /// Returns the size of the file in bytes.
     pub(super) fn length(&self) -> u64 {
         self.length
     }
@@ -59,6 +59,7 @@ impl Segment {
         if entry.size as u64 > left || limit.is_some_and(|limit| entry.size as u64 > limit) {
             return Ok(None);
         }
+
         let mut bytes = vec![0; entry.size];
         self.file.read_exact_at(&mut bytes, position)?;
         self.position += entry.size as u64;
@@ -78,6 +79,7 @@ pub(super) fn dump(
     let is_cut = max_bytes < segment.length;
     segment.length = segment.length.min(max_bytes);
     let length = segment.length;
+
     let bar = progress::bar(length, "bytes");
     let mut decompressors = Decompressors::new();
     let mut gaps = Gaps::new();
@@ -106,6 +108,7 @@ pub(super) fn dump(
             }
         }
     }
+
     bar.finish_and_clear();
     if segment.position < length && !is_cut {
         let invalid = length - segment.position;
@@ -222,6 +225,7 @@ fn record_head(batch: &Batch<'_>, record: &Record, depth: &Depth) -> String {
         // Derive the sequence from the offset delta, which compaction preserves.
         sequence => sequence.advanced((record.offset.0 - batch.base_offset().0) as i32),
     };
+
     let keys: Vec<String> = record.headers.iter().map(|header| text(&header.key)).collect();
     let mut head = format!(
         "| offset: {} {}: {} keySize: {} valueSize: {} sequence: {sequence} headerKeys: [{}]",
@@ -233,13 +237,13 @@ fn record_head(batch: &Batch<'_>, record: &Record, depth: &Depth) -> String {
         keys.join(",")
     );
     if batch.attributes().is_control() {
-        let said = control(record).unwrap_or_else(|error| format!("cannot be read: {error}"));
-        let _ = write!(head, " {said}");
+        let contents = control(record).unwrap_or_else(|error| format!("cannot be read: {error}"));
+        let _ = write!(head, " {contents}");
     }
     head
 }
 
-/// Key and value, each with a blank before it; none of a control record.
+/// Formats the key and the value, each after a blank. Returns an empty text for a control record.
 fn record_contents(batch: &Batch<'_>, record: &Record, depth: &Depth) -> Result<String> {
     let mut contents = String::new();
     if let (Some(decoder), false) = (depth.contents, batch.attributes().is_control()) {

@@ -23,9 +23,9 @@ pub(in crate::tools) struct Columns {
     line_separator: Vec<u8>,
     headers_separator: Vec<u8>,
     null: Vec<u8>,
-    key_as: Deserializer,
-    value_as: Deserializer,
-    header_as: Deserializer,
+    key_deserializer: Deserializer,
+    value_deserializer: Deserializer,
+    header_deserializer: Deserializer,
 }
 
 impl Columns {
@@ -44,36 +44,44 @@ impl Columns {
             line_separator: b"\n".to_vec(),
             headers_separator: b",".to_vec(),
             null: b"null".to_vec(),
-            key_as: Deserializer::Raw,
-            value_as: Deserializer::Raw,
-            header_as: Deserializer::Raw,
+            key_deserializer: Deserializer::Raw,
+            value_deserializer: Deserializer::Raw,
+            header_deserializer: Deserializer::Raw,
         };
+
         let mut deserializer = |class: &str| {
             Deserializer::named(class).unwrap_or_else(|| {
-                let who = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
-                console.log("ERROR", who, format_args!("Unable to instantiate a deserializer from {class}"));
+                let logger = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
+                console.log(
+                    "ERROR",
+                    logger,
+                    format_args!("Unable to instantiate a deserializer from {class}"),
+                );
                 Deserializer::Raw
             })
         };
+
         for (name, value) in properties {
-            let truth = value.trim().eq_ignore_ascii_case("true");
+            let is_true = value.trim().eq_ignore_ascii_case("true");
             let bytes = value.as_bytes().to_vec();
             match name.as_str() {
-                "print.timestamp" => columns.timestamp = truth,
-                "print.key" => columns.key = truth,
-                "print.offset" => columns.offset = truth,
-                "print.delivery" => columns.delivery = truth,
-                "print.epoch" => columns.epoch = truth,
-                "print.partition" => columns.partition = truth,
-                "print.headers" => columns.headers = truth,
-                "print.value" => columns.value = truth,
+                "print.timestamp" => columns.timestamp = is_true,
+                "print.key" => columns.key = is_true,
+                "print.offset" => columns.offset = is_true,
+                "print.delivery" => columns.delivery = is_true,
+                "print.epoch" => columns.epoch = is_true,
+                "print.partition" => columns.partition = is_true,
+                "print.headers" => columns.headers = is_true,
+                "print.value" => columns.value = is_true,
                 "key.separator" => columns.key_separator = bytes,
                 "line.separator" => columns.line_separator = bytes,
                 "headers.separator" => columns.headers_separator = bytes,
                 "null.literal" => columns.null = bytes,
-                "key.deserializer" => columns.key_as = deserializer(value),
-                "value.deserializer" => columns.value_as = deserializer(value),
-                "headers.deserializer" | "header.deserializer" => columns.header_as = deserializer(value),
+                "key.deserializer" => columns.key_deserializer = deserializer(value),
+                "value.deserializer" => columns.value_deserializer = deserializer(value),
+                "headers.deserializer" | "header.deserializer" => {
+                    columns.header_deserializer = deserializer(value)
+                }
                 // Other formatters' properties.
                 _ => {}
             }
@@ -87,12 +95,13 @@ impl Columns {
         delivery_count: Option<i16>,
         out: &mut Vec<u8>,
     ) -> Result<()> {
-        let mut any = false;
-        let mut next = |out: &mut Vec<u8>| {
-            if std::mem::replace(&mut any, true) {
+        let mut has_columns = false;
+        let mut begin_column = |out: &mut Vec<u8>| {
+            if std::mem::replace(&mut has_columns, true) {
                 out.extend_from_slice(&self.key_separator);
             }
         };
+
         let texts = [
             (self.timestamp, timestamp(record)),
             (self.partition, format!("Partition:{}", record.partition)),
@@ -105,22 +114,24 @@ impl Columns {
             (self.epoch, "Epoch:NOT_PRESENT".to_owned()),
         ];
         for (_, text) in texts.iter().filter(|(shown, _)| *shown) {
-            next(out);
+            begin_column(out);
             out.extend_from_slice(text.as_bytes());
         }
+
         if self.headers {
-            next(out);
+            begin_column(out);
             self.append_headers(record, out)?;
         }
         if self.key {
-            next(out);
-            self.append_field(record.key.as_ref(), self.key_as, out)?;
+            begin_column(out);
+            self.append_field(record.key.as_ref(), self.key_deserializer, out)?;
         }
         if self.value {
-            next(out);
-            self.append_field(record.value.as_ref(), self.value_as, out)?;
+            begin_column(out);
+            self.append_field(record.value.as_ref(), self.value_deserializer, out)?;
         }
-        if any {
+
+        if has_columns {
             out.extend_from_slice(&self.line_separator);
         }
         Ok(())
@@ -136,15 +147,20 @@ impl Columns {
             }
             out.extend_from_slice(&header.key);
             out.push(b':');
-            self.append_field(header.value.as_ref(), self.header_as, out)?;
+            self.append_field(header.value.as_ref(), self.header_deserializer, out)?;
         }
         Ok(())
     }
 
-    /// As in Kafka, the null literal also passes through the deserializer.
-    fn append_field(&self, field: Option<&Bytes>, as_type: Deserializer, out: &mut Vec<u8>) -> Result<()> {
+    /// Appends a key, a value or a header's value. As in Kafka, the null literal also passes through the deserializer.
+    fn append_field(
+        &self,
+        field: Option<&Bytes>,
+        deserializer: Deserializer,
+        out: &mut Vec<u8>,
+    ) -> Result<()> {
         let bytes = field.map_or(&self.null[..], |bytes| &bytes[..]);
-        out.extend(as_type.text(bytes).map_err(Failure::Error)?);
+        out.extend(deserializer.text(bytes).map_err(Failure::Error)?);
         Ok(())
     }
 }

@@ -39,9 +39,11 @@ impl Deserializer {
     pub(super) fn named(class: &str) -> Option<Self> {
         let name = class.rsplit('.').next()?;
         let name = name.strip_suffix("Deserializer").unwrap_or(name);
-        NAMES.iter().find(|(known, _)| *known == name).map(|(_, one)| *one)
+        NAMES.iter().find(|(known, _)| *known == name).map(|(_, deserializer)| *deserializer)
     }
 
+    /// Returns the text that Kafka's deserializer would print.
+    ///
     /// # Errors
     /// The bytes are invalid for the type. The message is Kafka's.
     pub(super) fn text(self, bytes: &[u8]) -> Result<Vec<u8>, String> {

@@ -51,7 +51,7 @@ pub(crate) const FROM_FILE: Flag = value(
 );
 pub(crate) const TIMEOUT: Flag = value("timeout", "Long: ms", "Timeout of each step. (default: 30000)");
 
-/// Flags that select a view need their action.
+/// Refuses a flag that selects a view without the action to which it belongs.
 pub(crate) fn check_views(arguments: &Arguments) -> Result<()> {
     for (flag, actions) in [
         ("members", &["describe"][..]),
@@ -70,7 +70,7 @@ pub(crate) fn check_views(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// `action`, if given, needs one of `flags`.
+/// Checks that `action`, if it is given, comes with one of `flags`.
 pub(crate) fn needs_one_of(arguments: &Arguments, action: &str, flags: &[&str]) -> Result<()> {
     if !arguments.has(action) || flags.iter().any(|flag| arguments.has(flag)) {
         return Ok(());
@@ -78,7 +78,8 @@ pub(crate) fn needs_one_of(arguments: &Arguments, action: &str, flags: &[&str]) 
     usage(format!("Option [{action}] takes one of these options: [{}]", flags.join("], [")))
 }
 
-/// `groups` is `group` and `all-groups` in the order in which the tool names them.
+/// Checks the flags of `--describe`. `groups` has `group` and `all-groups`, in the order in which the tool's error
+/// message names them.
 pub(crate) fn check_describe(arguments: &Arguments, groups: &[&str]) -> Result<()> {
     needs_one_of(arguments, "describe", groups)?;
     if !arguments.has("describe") {
@@ -93,7 +94,7 @@ pub(crate) fn check_describe(arguments: &Arguments, groups: &[&str]) -> Result<(
     Ok(())
 }
 
-/// At most one of `--dry-run` and `--execute`; with `is_required`, exactly one.
+/// Allows at most one of `--dry-run` and `--execute`, or with `is_required` exactly one.
 pub(crate) fn check_dry_run(arguments: &Arguments, is_required: bool) -> Result<()> {
     match (arguments.has("dry-run"), arguments.has("execute")) {
         (true, true) => usage("Option [reset-offsets] only accepts one of [execute] and [dry-run]"),
@@ -111,7 +112,7 @@ pub(crate) fn check_one_scenario(arguments: &Arguments) -> Result<()> {
     })
 }
 
-/// `listed` names the actions in the tool's own words.
+/// Checks that exactly one action is given. `listed` is the list of actions for the tool's error message.
 pub(crate) fn check_one_action(arguments: &Arguments, listed: &str) -> Result<()> {
     let actions = ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
     match actions.iter().filter(|action| arguments.has(action)).count() {

@@ -10,10 +10,10 @@ use super::{print_error, print_paragraph};
 use crate::console::Console;
 use crate::failure::{Result, usage};
 use crate::flags::Arguments;
-use crate::tools::exceptions::printed;
+use crate::tools::exceptions::java_exception;
 use crate::tools::table::{Width, table};
 
-/// `topic:0,1,2`.
+/// Parses `topic:0,1,2`.
 pub(super) fn partitions_of(text: &str) -> Result<Vec<TopicPartition>> {
     let parts: Vec<&str> = text.split(':').collect();
     let [topic, partitions] = parts[..] else {
@@ -30,7 +30,7 @@ pub(super) fn partitions_of(text: &str) -> Result<Vec<TopicPartition>> {
 /// Partitions, and topics that stand for all their partitions.
 pub(crate) type Selection = (Vec<TopicPartition>, Vec<Arc<str>>);
 
-/// What a flag such as `--topic` selects.
+/// Parses the values of a flag such as `--topic`.
 pub(crate) fn named(arguments: &Arguments, flag: &str) -> Result<Selection> {
     let (some, whole): (Vec<&str>, Vec<&str>) = arguments.each(flag).partition(|text| text.contains(':'));
     let partitions: Result<Vec<Vec<_>>> = some.into_iter().map(partitions_of).collect();
@@ -53,16 +53,21 @@ pub(crate) async fn delete(
                     .iter()
                     .map(|row| TopicPartition { topic: topic.clone(), partition: row.index }),
             ),
-            Err(error) => _ = results.insert(TopicPartition::new(topic.clone(), -1), Err(error)),
+            Err(error) => {
+                // Partition -1 stands for the whole topic, and is printed as "-".
+                results.insert(TopicPartition::new(topic.clone(), -1), Err(error));
+            }
         }
     }
+
     let partitions: Vec<_> = partitions.into_iter().collect();
     let deleted = admin.delete_consumer_group_offsets(group, &partitions).await;
     let failure = match &deleted {
         Ok(deleted) => deleted.values().find_map(|result| result.clone().err()),
         Err(error) => Some(error.clone()),
     };
-    say(group, failure.as_ref(), console);
+    print_outcome(group, failure.as_ref(), console);
+
     for partition in partitions {
         let result = match &deleted {
             Ok(deleted) => deleted.get(&partition).cloned().unwrap_or(Ok(())),
@@ -74,7 +79,7 @@ pub(crate) async fn delete(
     Ok(())
 }
 
-fn say(group: &str, failure: Option<&Error>, console: &mut Console) {
+fn print_outcome(group: &str, failure: Option<&Error>, console: &mut Console) {
     let Some(error) = failure else {
         console.line(format_args!("Request succeeded for deleting offsets from group {group}."));
         return;
@@ -102,22 +107,26 @@ fn say(group: &str, failure: Option<&Error>, console: &mut Console) {
 fn print(results: BTreeMap<TopicPartition, client::error::Result<()>>, console: &mut Console) {
     let mut rows: Vec<Vec<String>> = Vec::new();
     let mut results: Vec<_> = results.into_iter().collect();
-    // Kafka's tool compares name and number as one word.
+    // Kafka's tool sorts by the topic's name and the partition's number, joined into one string.
     results.sort_by_cached_key(|(partition, _)| format!("{}{}", partition.topic, partition.partition));
     for (partition, result) in results {
         let index = partition.partition;
         rows.push(vec![
             partition.topic.to_string(),
             if index.0 >= 0 { index.to_string() } else { "-".to_owned() },
-            result.map_or_else(|error| format!("Error: {}", printed(&error)), |()| "Successful".to_owned()),
+            result.map_or_else(
+                |error| format!("Error: {}", java_exception(&error)),
+                |()| "Successful".to_owned(),
+            ),
         ]);
     }
+
     let columns =
         [("TOPIC", Width::Least(15)), ("PARTITION", Width::Fixed(10)), ("STATUS", Width::Fixed(15))];
     print_paragraph(&table(&columns, &rows), console);
 }
 
-/// Partitions of topics that the cluster must have.
+/// Returns all partitions of these topics. Fails if a topic does not exist.
 pub(super) async fn all_partitions(
     admin: &Admin,
     topics: &[Arc<str>],

@@ -9,12 +9,12 @@ use client::{Admin, OffsetSpec, TopicPartition};
 
 use super::export::csv;
 use super::offsets::{all_partitions, named};
-use super::{nested, print_error, print_lines, result_of};
+use super::{execution_exception, print_error, print_lines, result_of};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::Arguments;
 use crate::time;
-use crate::tools::hash_order::walked_partitions;
+use crate::tools::hash_order::partitions_in_hash_order;
 use crate::tools::reset_offsets_file::{self, Wanted};
 use crate::tools::table::{Width, table};
 
@@ -44,10 +44,12 @@ pub(crate) enum Scenario<'a> {
     FromFile(&'a str),
     Current,
     /// No scenario flag was given.
-    Nowhere,
+    Missing,
 }
 
 impl<'a> Scenario<'a> {
+    /// Returns the scenario that the flags select.
+    ///
     /// # Errors
     /// A flag's value is not a number.
     pub(crate) fn of(arguments: &'a Arguments) -> Result<Self> {
@@ -63,14 +65,14 @@ impl<'a> Scenario<'a> {
             text("from-file").map(Self::FromFile),
             arguments.has("to-current").then_some(Self::Current),
         ];
-        Ok(given.into_iter().flatten().next().unwrap_or(Self::Nowhere))
+        Ok(given.into_iter().flatten().next().unwrap_or(Self::Missing))
     }
 }
 
 /// New offsets in the order in which they are printed.
 pub(crate) type Offsets = Vec<(TopicPartition, Offset)>;
 
-/// Prints the new offsets as CSV if `--export` asks for that.
+/// Prints the new offsets as CSV if `--export` is given, and returns whether it is.
 pub(crate) fn export(resets: &[(&str, Offsets)], arguments: &Arguments, console: &mut Console) -> bool {
     if arguments.has("export") {
         console.line(format_args!("{}", csv(resets, !is_single(arguments))));
@@ -97,7 +99,7 @@ pub(crate) fn print(resets: &[(&str, Offsets)], console: &mut Console) {
     print_lines(&table(&columns, &rows(resets)), console);
 }
 
-/// Group, topic, partition and new offset.
+/// Returns the cells of the table of new offsets: group, topic, partition and offset.
 pub(crate) fn rows(resets: &[(&str, Offsets)]) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     for (group, offsets) in resets {
@@ -146,14 +148,15 @@ impl Reset<'_> {
         Ok(offsets)
     }
 
-    /// The partitions that the tool's flags for some topics and for all topics select.
+    /// Returns the partitions to reset. `some` and `all` are this tool's names of the flags `--topic` and
+    /// `--all-topics`.
     pub(crate) async fn partitions(&self, (some, all): (&str, &str)) -> Result<Vec<TopicPartition>> {
         if self.arguments.has(all) && self.kind == GroupType::Share {
             let known = result_of(self.admin.describe_share_group_offsets(&[self.group]).await, self.group)?;
-            return Ok(walked_partitions(known.into_iter().map(|row| row.partition)));
+            return Ok(partitions_in_hash_order(known.into_iter().map(|row| row.partition)));
         }
         if self.arguments.has(all) {
-            return Ok(walked_partitions(self.committed().await?.into_keys()));
+            return Ok(partitions_in_hash_order(self.committed().await?.into_keys()));
         }
         if !self.arguments.has(some) {
             return match self.scenario {
@@ -175,25 +178,27 @@ impl Reset<'_> {
                 .collect());
         }
         let committed = result_of(self.admin.list_consumer_group_offsets(&[self.group]).await, self.group);
-        let committed = committed.map_err(|error| nested(&error))?;
+        let committed = committed.map_err(|error| execution_exception(&error))?;
         Ok(committed.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect())
     }
 
-    /// All of them must exist and have a leader.
+    /// Checks that all these partitions exist and have a leader.
     async fn check(&self, partitions: &[TopicPartition]) -> Result<()> {
         let mut topics: Vec<_> = partitions.iter().map(|partition| partition.topic.clone()).collect();
         topics.sort_unstable();
         topics.dedup();
+
         let mut leaders = BTreeMap::new();
-        for topic in self.admin.describe_topics(&topics).await.map_err(|error| nested(&error))? {
-            let topic = topic.map_err(|error| nested(&error))?;
+        for topic in self.admin.describe_topics(&topics).await.map_err(|error| execution_exception(&error))? {
+            let topic = topic.map_err(|error| execution_exception(&error))?;
             for row in topic.partitions {
                 leaders.insert((topic.name.clone(), row.index), row.leader);
             }
         }
+
         let among = |has: fn(Option<&Option<base::ids::NodeId>>) -> bool| {
-            let key = |one: &TopicPartition| (one.topic.clone(), one.partition);
-            let found = partitions.iter().filter(|one| has(leaders.get(&key(one))));
+            let key = |partition: &TopicPartition| (partition.topic.clone(), partition.partition);
+            let found = partitions.iter().filter(|partition| has(leaders.get(&key(partition))));
             found.map(ToString::to_string).collect::<Vec<_>>().join(",")
         };
         let (missing, leaderless) = (among(|row| row.is_none()), among(|row| row == Some(&None)));
@@ -208,17 +213,19 @@ impl Reset<'_> {
 
     /// Checks the partitions that a `--from-file` file lists.
     async fn check_file(&self, file: &str, wanted: &[Wanted]) -> Result<()> {
-        let mut topics: Vec<_> = wanted.iter().map(|one| one.partition.topic.clone()).collect();
+        let mut topics: Vec<_> = wanted.iter().map(|row| row.partition.topic.clone()).collect();
         topics.sort_unstable();
         topics.dedup();
-        let described = self.admin.describe_topics(&topics).await.map_err(|error| nested(&error))?;
+        let described =
+            self.admin.describe_topics(&topics).await.map_err(|error| execution_exception(&error))?;
         let described: BTreeMap<_, _> = topics.into_iter().zip(described).collect();
+
         for Wanted { line, partition, .. } in wanted {
             let missing = match &described[&partition.topic] {
                 Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                     format!("there is no topic {}", partition.topic)
                 }
-                Err(error) => return Err(nested(error)),
+                Err(error) => return Err(execution_exception(error)),
                 Ok(topic) if topic.partitions.iter().any(|row| row.index == partition.partition) => continue,
                 Ok(topic) => format!("the topic {} has no partition {}", topic.name, partition.partition),
             };
@@ -261,31 +268,35 @@ impl Reset<'_> {
             }
             Scenario::FromFile(file) => {
                 let mut wanted = reset_offsets_file::read(file)?;
-                if let Some(one) = wanted.iter().find(|one| one.group.is_none() && !is_single(self.arguments))
+                if let Some(row) = wanted.iter().find(|row| row.group.is_none() && !is_single(self.arguments))
                 {
                     return failed(format!(
                         "{file}, line {}: there are several groups, and it names none",
-                        one.line
+                        row.line
                     ));
                 }
-                wanted.retain(|one| one.group.as_deref().is_none_or(|group| group == self.group));
+                wanted.retain(|row| row.group.as_deref().is_none_or(|group| group == self.group));
                 if wanted.is_empty() {
                     console.line(format_args!("\nError: No reset plan for group {} found", self.group));
                     return Ok(Offsets::new());
                 }
                 self.check_file(file, &wanted).await?;
-                let wanted = wanted.into_iter().map(|one| (one.partition, one.offset)).collect();
+                let wanted = wanted.into_iter().map(|row| (row.partition, row.offset)).collect();
                 self.within_range(wanted, console).await
             }
             Scenario::Current => {
                 let mut committed = self.committed().await?;
                 committed.retain(|partition, _| partitions.contains(partition));
-                let others = partitions.iter().filter(|one| !committed.contains_key(one)).cloned().collect();
+                let others = partitions
+                    .iter()
+                    .filter(|partition| !committed.contains_key(partition))
+                    .cloned()
+                    .collect();
                 let ends = self.listed(others, OffsetSpec::Latest).await?;
                 committed.extend(ends);
                 Ok(ordered(committed))
             }
-            Scenario::Nowhere => usage(
+            Scenario::Missing => usage(
                 "Option '[reset-offsets]' requires one of the following scenarios: [[by-duration], [to-latest], \
                  [to-current], [to-earliest], [to-offset], [shift-by], [from-file], [to-datetime]]",
             ),
@@ -295,10 +306,10 @@ impl Reset<'_> {
     /// Returns the offsets from ListOffsets.
     async fn listed(&self, partitions: Vec<TopicPartition>, spec: OffsetSpec) -> Result<Offsets> {
         let asked: Vec<_> = partitions.into_iter().map(|partition| (partition, spec)).collect();
-        let listed = self.admin.list_offsets(&asked).await.map_err(|error| nested(&error))?;
+        let listed = self.admin.list_offsets(&asked).await.map_err(|error| execution_exception(&error))?;
         let mut offsets = BTreeMap::new();
         for (partition, one) in listed {
-            offsets.insert(partition, one.map_err(|error| nested(&error))?.offset);
+            offsets.insert(partition, one.map_err(|error| execution_exception(&error))?.offset);
         }
         Ok(ordered(offsets))
     }
@@ -360,8 +371,9 @@ impl Reset<'_> {
             GroupType::Share => self.admin.alter_share_group_offsets(self.group, &wanted).await?,
             _ => self.admin.alter_consumer_group_offsets(self.group, &wanted).await?,
         };
+
         let refused: Vec<_> =
-            offsets.iter().filter(|(one, _)| matches!(done.get(one), Some(Err(_)))).collect();
+            offsets.iter().filter(|(partition, _)| matches!(done.get(partition), Some(Err(_)))).collect();
         let names: Vec<_> = refused.iter().map(|(partition, _)| partition.to_string()).collect();
         match refused.is_empty() {
             true => Ok(()),
@@ -374,6 +386,6 @@ impl Reset<'_> {
 }
 
 fn ordered(offsets: BTreeMap<TopicPartition, Offset>) -> Offsets {
-    let partitions = walked_partitions(offsets.keys().cloned());
+    let partitions = partitions_in_hash_order(offsets.keys().cloned());
     partitions.into_iter().map(|partition| (partition.clone(), offsets[&partition])).collect()
 }

@@ -71,7 +71,7 @@ impl Node {
     }
 }
 
-/// The whole tree of an image whose last record was written at `at`.
+/// Builds the whole tree of an image whose last record was written at `at`.
 pub(super) fn tree(image: &Image, at: WallTime) -> Node {
     let local = [
         ("version", Node::file(terminal::tool::VERSION)),
@@ -84,12 +84,18 @@ fn of_image(image: &Image, at: WallTime) -> Node {
     let time = format(at.0, "yyyy-MM-ddTHH:mm:ss.SSS");
     let time = time.trim_end_matches('0').trim_end_matches('.');
     let provenance = format!("offset {}, epoch {}, time {time}Z[UTC]", image.offset(), image.epoch());
-    // Ids are handed out in blocks: 0 is never the next one once the first block is.
+
+    // Producer ids are handed out in blocks, so the next id is 0 only before the first block. That is shown as -1.
     let next_producer_id = Some(image.next_producer_id().0).filter(|next| *next != 0).unwrap_or(-1);
-    let brokers = image.brokers().map(|one| (one.id.to_string(), Node::file(broker(one))));
-    let controllers = image.controllers().map(|one| (one.id.to_string(), Node::file(controller(one))));
-    let by_name = image.topics().map(|one| (one.name.to_string(), topic(one)));
-    let by_id = image.topics().map(|one| (one.id.to_string(), topic(one)));
+
+    let brokers =
+        image.brokers().map(|registration| (registration.id.to_string(), Node::file(broker(registration))));
+    let controllers = image
+        .controllers()
+        .map(|registration| (registration.id.to_string(), Node::file(controller(registration))));
+    let by_name = image.topics().map(|entry| (entry.name.to_string(), topic(entry)));
+    let by_id = image.topics().map(|entry| (entry.id.to_string(), topic(entry)));
+
     let configs = image.configs().map(|(resource, values)| {
         let kind = match resource.kind {
             ResourceType::Topic => "TOPIC",
@@ -101,13 +107,16 @@ fn of_image(image: &Image, at: WallTime) -> Node {
             if resource.name.is_empty() { kind.to_owned() } else { format!("{kind}:{}", resource.name) };
         (name, Node::directory(values.iter().map(|(name, value)| (name.to_string(), Node::file(value)))))
     });
-    let acls = image.acls().map(|one| (one.id.to_string(), Node::file(acl(one))));
-    let tokens = image.delegation_tokens().map(|one| (one.token_id.clone(), Node::record(one)));
+
+    let acls = image.acls().map(|record| (record.id.to_string(), Node::file(acl(record))));
+    let tokens = image.delegation_tokens().map(|token| (token.token_id.clone(), Node::record(token)));
+
     let mut scram = BTreeMap::from([("SCRAM-SHA-256", BTreeMap::new()), ("SCRAM-SHA-512", BTreeMap::new())]);
-    for one in image.scram_credentials() {
-        let mechanism = if one.mechanism == 1 { "SCRAM-SHA-256" } else { "SCRAM-SHA-512" };
-        scram.entry(mechanism).or_default().insert(one.name.clone(), Node::record(one));
+    for credential in image.scram_credentials() {
+        let mechanism = if credential.mechanism == 1 { "SCRAM-SHA-256" } else { "SCRAM-SHA-512" };
+        scram.entry(mechanism).or_default().insert(credential.name.clone(), Node::record(credential));
     }
+
     let mut quotas = BTreeMap::<String, BTreeMap<String, Node>>::new();
     for (entity, name, value) in image.client_quotas() {
         let escaped = |name: &str| name.replace('\\', "\\\\").replace('(', "\\(").replace(')', "\\)");
@@ -118,6 +127,7 @@ fn of_image(image: &Image, at: WallTime) -> Node {
         let entity: Vec<String> = entity.iter().filter_map(part).collect();
         quotas.entry(entity.join("_")).or_default().insert(name.to_owned(), Node::file(format!("{value:?}")));
     }
+
     Node::directory([
         ("acls", Node::directory([("byId", Node::directory(acls))])),
         (
@@ -151,8 +161,9 @@ fn features(image: &Image) -> Node {
 }
 
 fn topic(topic: &Topic) -> Node {
-    let row =
-        |(index, one): (&PartitionIndex, &Arc<Partition>)| (index.to_string(), Node::file(partition(one)));
+    let row = |(index, registration): (&PartitionIndex, &Arc<Partition>)| {
+        (index.to_string(), Node::file(partition(registration)))
+    };
     let named = [("name".to_owned(), Node::file(&topic.name)), ("id".to_owned(), Node::file(topic.id))];
     Node::directory(topic.partitions.iter().map(row).chain(named))
 }
@@ -162,7 +173,7 @@ fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
     format!("[{}]", items.join(", "))
 }
 
-/// Kafka's names for the numbers of an access control entry.
+/// Formats an access control entry as Kafka does, with names in place of its numbers.
 fn acl(acl: &AccessControlEntryRecord) -> String {
     let name = |names: &[&'static str], number: i8| {
         usize::try_from(number).ok().and_then(|number| names.get(number)).copied().unwrap_or("UNKNOWN")
@@ -253,15 +264,16 @@ fn controller(controller: &Controller) -> String {
 fn listeners(endpoints: &[Endpoint]) -> String {
     let mut sorted: Vec<&Endpoint> = endpoints.iter().collect();
     sorted.sort_by(|a, b| a.name.cmp(&b.name));
-    list(sorted.into_iter().map(|one| {
+    list(sorted.into_iter().map(|endpoint| {
         let security = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
-        let security = usize::try_from(one.security_protocol).ok().and_then(|number| security.get(number));
+        let security =
+            usize::try_from(endpoint.security_protocol).ok().and_then(|number| security.get(number));
         format!(
             "Endpoint(listenerName='{}', securityProtocol={}, host='{}', port={})",
-            one.name,
+            endpoint.name,
             security.unwrap_or(&"null"),
-            one.host,
-            one.port
+            endpoint.host,
+            endpoint.port
         )
     }))
 }

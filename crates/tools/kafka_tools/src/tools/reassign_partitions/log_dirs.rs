@@ -14,42 +14,45 @@ use crate::failure::{Result, failed};
 
 /// A replica's current and future log directory.
 #[derive(Clone, Debug, Default)]
-struct Place {
+struct ReplicaDirs {
     current: Option<String>,
     future: Option<String>,
 }
 
-/// The directories of the replicas that a plan names, as far as their brokers are alive.
+/// Returns the current directory of each replica that a plan names, except on brokers that are down.
 pub(super) async fn of(admin: &Admin, plan: &Plan) -> Result<BTreeMap<Replica, String>> {
     let brokers: BTreeSet<NodeId> = plan.partitions.values().flatten().copied().collect();
-    let places = places(admin, brokers).await?;
-    let is_meant = |(broker, partition): &Replica| {
+    let replica_dirs = replica_dirs(admin, brokers).await?;
+    let is_in_plan = |(broker, partition): &Replica| {
         plan.partitions.get(partition).is_some_and(|replicas| replicas.contains(broker))
     };
-    let places = places.into_iter().filter(|(replica, _)| is_meant(replica));
-    Ok(places.filter_map(|(replica, place)| Some((replica, place.current?))).collect())
+    let replica_dirs = replica_dirs.into_iter().filter(|(replica, _)| is_in_plan(replica));
+    Ok(replica_dirs.filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect())
 }
 
-async fn places(admin: &Admin, brokers: BTreeSet<NodeId>) -> Result<BTreeMap<Replica, Place>> {
+async fn replica_dirs(admin: &Admin, brokers: BTreeSet<NodeId>) -> Result<BTreeMap<Replica, ReplicaDirs>> {
     let alive: BTreeSet<NodeId> =
         admin.describe_cluster().await?.brokers.into_iter().map(|broker| broker.id).collect();
-    let mut places: BTreeMap<Replica, Place> = BTreeMap::new();
+    let mut replica_dirs: BTreeMap<Replica, ReplicaDirs> = BTreeMap::new();
     for broker in brokers.intersection(&alive) {
         for dir in admin.describe_log_dirs(*broker).await? {
             for row in dir.partitions {
-                let place = places.entry((*broker, row.partition)).or_default();
-                let side = if row.is_future { &mut place.future } else { &mut place.current };
+                let dirs = replica_dirs.entry((*broker, row.partition)).or_default();
+                let side = if row.is_future { &mut dirs.future } else { &mut dirs.current };
                 *side = Some(dir.path.clone());
             }
         }
     }
-    Ok(places)
+    Ok(replica_dirs)
 }
 
-async fn places_of(admin: &Admin, wanted: &BTreeMap<Replica, String>) -> Result<BTreeMap<Replica, Place>> {
+async fn dirs_of_wanted(
+    admin: &Admin,
+    wanted: &BTreeMap<Replica, String>,
+) -> Result<BTreeMap<Replica, ReplicaDirs>> {
     match wanted.is_empty() {
         true => Ok(BTreeMap::new()),
-        false => places(admin, wanted.keys().map(|(broker, _)| *broker).collect()).await,
+        false => replica_dirs(admin, wanted.keys().map(|(broker, _)| *broker).collect()).await,
     }
 }
 
@@ -60,7 +63,7 @@ pub(super) async fn begin(
     timeout_ms: Option<u64>,
     console: &mut Console,
 ) -> Result<()> {
-    let until = Instant::now() + Duration::from_millis(timeout_ms.unwrap_or(10_000));
+    let deadline = Instant::now() + Duration::from_millis(timeout_ms.unwrap_or(10_000));
     let mut pending = wanted.clone();
     while !pending.is_empty() {
         let brokers: BTreeSet<NodeId> = pending.keys().map(|(broker, _)| *broker).collect();
@@ -89,12 +92,13 @@ pub(super) async fn begin(
                 }
             }
         }
-        if !pending.is_empty() && Instant::now() >= until {
-            let many = plural(pending.len());
+
+        if !pending.is_empty() && Instant::now() >= deadline {
+            let suffix = plural(pending.len());
             let names: Vec<_> =
                 pending.keys().map(|(broker, partition)| format!("{partition}-{broker}")).collect();
             return failed(format!(
-                "Timed out before log directory move{many} could be started for: {}",
+                "Timed out before log directory move{suffix} could be started for: {}",
                 names.join(",")
             ));
         }
@@ -111,12 +115,12 @@ pub(super) async fn verify(
     wanted: &BTreeMap<Replica, String>,
     console: &mut Console,
 ) -> Result<bool> {
-    let places = places_of(admin, wanted).await?;
+    let replica_dirs = dirs_of_wanted(admin, wanted).await?;
     let mut are_moving = false;
     for ((broker, partition), target) in wanted {
-        let place = places.get(&(*broker, partition.clone())).cloned().unwrap_or_default();
+        let dirs = replica_dirs.get(&(*broker, partition.clone())).cloned().unwrap_or_default();
         let replica = format!("{partition}-{broker}");
-        match (place.current, place.future) {
+        match (dirs.current, dirs.future) {
             (None, _) => console.line(format_args!(
                 "Partition {partition} is not found in any live log dir on broker {broker}. There is likely an offline log \
                  directory on the broker."
@@ -139,24 +143,26 @@ pub(super) async fn verify(
             }
         }
     }
+
     if wanted.is_empty() {
         console.line(format_args!(""));
     }
     Ok(are_moving)
 }
 
-/// Cancels the moves in progress.
-pub(super) async fn call_off(
+/// Cancels the moves in progress, by moving each replica to its current directory.
+pub(super) async fn cancel_moves(
     admin: &Admin,
     wanted: &BTreeMap<Replica, String>,
     timeout_ms: Option<u64>,
     console: &mut Console,
 ) -> Result<()> {
-    let places = places_of(admin, wanted).await?;
-    let moving =
-        places.into_iter().filter(|(replica, place)| wanted.contains_key(replica) && place.future.is_some());
+    let replica_dirs = dirs_of_wanted(admin, wanted).await?;
+    let moving = replica_dirs
+        .into_iter()
+        .filter(|(replica, dirs)| wanted.contains_key(replica) && dirs.future.is_some());
     let back: BTreeMap<Replica, String> =
-        moving.filter_map(|(replica, place)| Some((replica, place.current?))).collect();
+        moving.filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect();
     if back.is_empty() {
         console.data(b"None of the specified partition moves are active.");
         return Ok(());

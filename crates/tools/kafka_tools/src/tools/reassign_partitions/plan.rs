@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use crate::failure::{Result, failed};
 use crate::tools::json::{document, field, partition, whole};
 
-/// Any directory of a broker will do.
+/// The value in `log_dirs` that leaves the choice of the directory to the broker.
 const ANY: &str = "any";
 
-/// A replica: which broker's, and of which partition.
+/// A replica: its broker and its partition.
 pub(super) type Replica = (NodeId, TopicPartition);
 
 /// The brokers of each partition, and the log directories of some replicas.
@@ -23,11 +23,11 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Reads a file's text.
+    /// Parses the text of a reassignment file.
     pub(super) fn parse(text: &str) -> Result<Self> {
         let json = document(text)?;
         let rows = json.get("partitions").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-        let (mut plan, mut twice) = (Self::default(), BTreeSet::new());
+        let (mut plan, mut duplicates) = (Self::default(), BTreeSet::new());
         for row in rows {
             let partition = partition(row)?;
             let replicas = ids(field(row, "replicas")?, row)?;
@@ -42,19 +42,21 @@ impl Plan {
                     dirs.join(", ")
                 ));
             }
+
             let named = replicas.iter().zip(&dirs).filter(|(_, dir)| **dir != ANY);
             plan.log_dirs.extend(named.map(|(id, dir)| ((*id, partition.clone()), (*dir).to_owned())));
             if plan.partitions.insert(partition.clone(), replicas).is_some() {
-                twice.insert(partition.to_string());
+                duplicates.insert(partition.to_string());
             }
         }
-        match twice.is_empty() {
+
+        match duplicates.is_empty() {
             true => Ok(plan),
             false => {
-                let twice: Vec<_> = twice.into_iter().collect();
+                let duplicates: Vec<_> = duplicates.into_iter().collect();
                 failed(format!(
                     "Partition reassignment contains duplicate topic partitions: {}",
-                    twice.join(",")
+                    duplicates.join(",")
                 ))
             }
         }
@@ -65,16 +67,17 @@ impl Plan {
         if self.partitions.is_empty() {
             return failed("Partition reassignment list cannot be empty");
         }
+
         let mut wrong = Vec::new();
         for (partition, replicas) in &self.partitions {
             if replicas.is_empty() {
                 return failed("Partition replica list cannot be empty");
             }
-            let is_twice = |id: &&NodeId| replicas.iter().filter(|other| other == id).count() > 1;
-            let twice: BTreeSet<NodeId> = replicas.iter().filter(is_twice).copied().collect();
-            if !twice.is_empty() {
-                let twice: Vec<_> = twice.into_iter().collect();
-                wrong.push(format!("{partition} contains multiple entries for {}", join(&twice, ",")));
+            let is_duplicate = |id: &&NodeId| replicas.iter().filter(|other| other == id).count() > 1;
+            let duplicates: BTreeSet<NodeId> = replicas.iter().filter(is_duplicate).copied().collect();
+            if !duplicates.is_empty() {
+                let duplicates: Vec<_> = duplicates.into_iter().collect();
+                wrong.push(format!("{partition} contains multiple entries for {}", join(&duplicates, ",")));
             }
         }
         match wrong.is_empty() {
@@ -86,7 +89,7 @@ impl Plan {
         }
     }
 
-    /// As a file that can be read back.
+    /// Formats the plan as a reassignment file.
     pub(super) fn to_json(&self) -> String {
         let row = |(partition, replicas): (&TopicPartition, &Vec<NodeId>)| {
             let dir = |id: &NodeId| {
@@ -131,7 +134,7 @@ pub(super) fn plural(count: usize) -> &'static str {
     if count == 1 { "" } else { "s" }
 }
 
-/// The ids in a line.
+/// Joins broker ids into one text.
 pub(super) fn join(ids: &[NodeId], separator: &str) -> String {
     ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(separator)
 }

@@ -38,6 +38,7 @@ pub(super) async fn set(
         ];
         admin.alter_config(ResourceType::Topic, topic, &changes).await?;
     }
+
     let brokers: BTreeSet<NodeId> =
         moves.values().flat_map(|(from, to)| from.iter().chain(to)).copied().collect();
     let change = |name: &str| (name.to_owned(), ConfigChange::Set(rate.to_string()));
@@ -92,7 +93,8 @@ pub(super) async fn clear_topics(admin: &Admin, plan: &Plan, console: &mut Conso
     Ok(())
 }
 
-/// Only a running broker takes changes to its configs. A rate that stays behind has no effect without the topics' throttles.
+/// Changes the configs of the brokers that are up, because only a running broker takes changes. A rate that remains on
+/// a stopped broker has no effect without the topics' throttles.
 async fn alter_brokers(
     admin: &Admin,
     brokers: &BTreeSet<NodeId>,

@@ -15,13 +15,13 @@ use serde_json::Value;
 use wire::reader::{DecodeError, Reader};
 
 /// Why a record cannot be decoded.
-pub(crate) enum NoRecord {
+pub(crate) enum DecodeFailure {
     UnknownType(i16),
     Unreadable(String),
 }
 
-impl NoRecord {
-    /// What is printed in the place of the record.
+impl DecodeFailure {
+    /// Returns the text that is printed in place of the record.
     pub(crate) fn at(&self, offset: Offset) -> String {
         match self {
             Self::UnknownType(number) => {
@@ -32,9 +32,9 @@ impl NoRecord {
     }
 }
 
-/// A record that was read.
+/// A decoded record.
 pub(crate) struct Decoded {
-    /// Which type of the log's records it is.
+    /// The record's type number within its log.
     pub(crate) record_type: i16,
     pub(crate) key: Value,
     /// The value with its version; `None` for a tombstone.
@@ -43,23 +43,28 @@ pub(crate) struct Decoded {
 }
 
 /// Reads key and value.
-pub(crate) fn decode(log: CoordinatorLog, key: Bytes, value: Option<Bytes>) -> Result<Decoded, NoRecord> {
+pub(crate) fn decode(
+    log: CoordinatorLog,
+    key: Bytes,
+    value: Option<Bytes>,
+) -> Result<Decoded, DecodeFailure> {
     let (record_type, key_rest) = number(key, "key")?;
-    let record = CoordinatorRecord::find(log, record_type).ok_or(NoRecord::UnknownType(record_type))?;
+    let record = CoordinatorRecord::find(log, record_type).ok_or(DecodeFailure::UnknownType(record_type))?;
     let key = fields(record.key, record.key.min, record_type, key_rest, "key")?;
+
     let schema = record.value;
     let Some(value) = value else { return Ok(Decoded { record_type, key, value: None, schema }) };
     let (version, rest) = number(value, "value")?;
     if !schema.has_version(version) {
         let why = format!("Found an unknown record version {version} for {record_type} type");
-        return Err(NoRecord::Unreadable(why));
+        return Err(DecodeFailure::Unreadable(why));
     }
     let value = fields(schema, version, version, rest, "value")?;
     Ok(Decoded { record_type, key, value: Some((version, value)), schema })
 }
 
 impl Decoded {
-    /// As the dump of a log shows it:
+    /// Formats the key and the value as `kafka-dump-log` prints them:
     ///
     /// ```text
     /// key      {"type":"1","data":{…}}
@@ -74,7 +79,8 @@ impl Decoded {
         (key, format!("{{\"version\":\"{version}\",\"data\":{value}}}"))
     }
 
-    /// As formatters of the console consumer show it: `{"key":{"type":1,"data":{…}},"value":{"version":4,"data":{…}}}`.
+    /// Formats the record as the console consumer prints it:
+    /// `{"key":{"type":1,"data":{…}},"value":{"version":4,"data":{…}}}`.
     pub(crate) fn formatted(&self) -> String {
         let value = match &self.value {
             Some((version, value)) => format!("{{\"version\":{version},\"data\":{value}}}"),
@@ -85,21 +91,22 @@ impl Decoded {
 }
 
 /// Reads the leading type or version of a key or value, and returns it with the rest.
-fn number(bytes: Bytes, what: &str) -> Result<(i16, Reader), NoRecord> {
+fn number(bytes: Bytes, what: &str) -> Result<(i16, Reader), DecodeFailure> {
     let mut reader = Reader::new(bytes);
-    let unreadable = |_| NoRecord::Unreadable(format!("Could not read version from {what}'s buffer."));
+    let unreadable = |_| DecodeFailure::Unreadable(format!("Could not read version from {what}'s buffer."));
     Ok((reader.i16().map_err(unreadable)?, reader))
 }
 
+/// Decodes the fields of a key or a value to JSON. `shown` is the number that an error message gives as the version.
 fn fields(
     schema: &Schema,
     version: i16,
     shown: i16,
     mut reader: Reader,
     what: &str,
-) -> Result<Value, NoRecord> {
+) -> Result<Value, DecodeFailure> {
     bytes_to_json(schema, version, &mut reader).map_err(|error| {
-        NoRecord::Unreadable(format!(
+        DecodeFailure::Unreadable(format!(
             "Could not read record with version {shown} from {what}'s buffer due to: {error}."
         ))
     })

@@ -15,7 +15,7 @@ use protocol::remote_log_record::RemoteLogRecord;
 use serde_json::Value;
 use wire::reader::{DecodeError, Reader};
 
-/// `{"type":"TOPIC_RECORD","version":0,"data":{…}}`.
+/// Formats a record of the metadata log as `{"type":"TOPIC_RECORD","version":0,"data":{…}}`.
 ///
 /// # Errors
 /// The value cannot be decoded.
@@ -197,11 +197,11 @@ fn delete(
     ))
 }
 
-/// What `RemoteLogSegmentState` stands for, from 0 on.
+/// The names of Kafka's `RemoteLogSegmentState`, by number.
 const SEGMENT_STATES: [&str; 4] =
     ["COPY_SEGMENT_STARTED", "COPY_SEGMENT_FINISHED", "DELETE_SEGMENT_STARTED", "DELETE_SEGMENT_FINISHED"];
 
-/// What `RemotePartitionDeleteState` stands for, from 0 on.
+/// The names of Kafka's `RemotePartitionDeleteState`, by number.
 const DELETE_STATES: [&str; 3] =
     ["DELETE_PARTITION_MARKED", "DELETE_PARTITION_STARTED", "DELETE_PARTITION_FINISHED"];
 

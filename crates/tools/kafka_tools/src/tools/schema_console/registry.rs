@@ -37,29 +37,31 @@ impl Schemas {
         Ok(Self { client: RegistryClient::from_properties(&properties)?, properties })
     }
 
-    fn is(&self, name: &str, value: &str) -> bool {
+    fn has_value(&self, name: &str, value: &str) -> bool {
         self.properties.get(name).is_some_and(|given| given.trim().eq_ignore_ascii_case(value))
     }
 
-    /// Returns the record with JSON text in the parts that are printed and have no deserializer of their own.
+    /// Returns a copy of the record with its key and value decoded to JSON text. A part that is not printed, or that
+    /// has a deserializer of its own, stays as it is.
     pub(crate) fn decode(&self, record: &ConsumerRecord) -> Result<ConsumerRecord> {
         let mut record = record.clone();
         for (part, data, deserializer, is_printed) in [
-            (Part::Key, &mut record.key, "key.deserializer", self.is("print.key", "true")),
-            (Part::Value, &mut record.value, "value.deserializer", !self.is("print.value", "false")),
+            (Part::Key, &mut record.key, "key.deserializer", self.has_value("print.key", "true")),
+            (Part::Value, &mut record.value, "value.deserializer", !self.has_value("print.value", "false")),
         ] {
             let Some(bytes) =
                 data.as_mut().filter(|_| is_printed && !self.properties.contains_key(deserializer))
             else {
                 continue;
             };
+
             let header = part.consumed_header(&record.headers);
             if let Err(error) = parse_frame(bytes, header.as_deref()) {
                 return failed(format!("{error}; set --property {deserializer}=CLASS for other formats"));
             }
             let written = Written::look_up(&self.client, bytes, header.as_deref())?;
             let mut text = formats::text::decode(&written.schema, written.payload)?;
-            if self.is("print.schema.ids", "true") {
+            if self.has_value("print.schema.ids", "true") {
                 text += &format!(
                     "{}{}",
                     self.properties.get("schema.id.separator").map_or("\t", String::as_str),
@@ -73,7 +75,7 @@ impl Schemas {
 
     pub(crate) fn encoder(&self, kind: Kind, topic: &str) -> Result<Encoder> {
         let key = match self.properties.get("key.serializer") {
-            None if self.is("parse.key", "true") => Some(self.writer(kind, topic, "key")?),
+            None if self.has_value("parse.key", "true") => Some(self.writer(kind, topic, "key")?),
             Some(class) if !class.ends_with("StringSerializer") => {
                 return failed(format!("key.serializer={class} is not supported; StringSerializer is."));
             }
@@ -82,6 +84,7 @@ impl Schemas {
         Ok(Encoder([key, Some(self.writer(kind, topic, "value")?)]))
     }
 
+    /// Looks up or registers the schema with which `part`, the key or the value, is written.
     fn writer(&self, kind: Kind, topic: &str, part: &str) -> Result<Arc<RegisteredSchema>> {
         let get = |name: &str| self.properties.get(&format!("{part}.{name}"));
         let invalid =
@@ -89,6 +92,7 @@ impl Schemas {
         if get("subject.name.strategy").is_some_and(|class| !class.ends_with("TopicNameStrategy")) {
             return Err(invalid("subject.name.strategy", &"only TopicNameStrategy is supported"));
         }
+
         let file = get("schema.file")
             .map(crate::configuration::read_text)
             .transpose()
@@ -97,11 +101,13 @@ impl Schemas {
             .map_err(|error| invalid("refs", &error))?;
         let definition =
             file.or(get("schema").cloned()).map(|schema| Definition { kind, schema, references });
+
         let choice = match (get("schema.id"), definition) {
             (Some(id), _) => SchemaChoice::Id(id.parse().map_err(|error| invalid("schema.id", &error))?),
-            _ if self.is("use.latest.version", "true") => SchemaChoice::Latest,
+            _ if self.has_value("use.latest.version", "true") => SchemaChoice::Latest,
             (_, Some(definition))
-                if self.is("auto.register", "false") || self.is("auto.register.schemas", "false") =>
+                if self.has_value("auto.register", "false")
+                    || self.has_value("auto.register.schemas", "false") =>
             {
                 SchemaChoice::Lookup(definition)
             }
@@ -116,7 +122,7 @@ impl Schemas {
     }
 }
 
-/// The schemas of keys and values. A part without one stays text.
+/// The schemas of keys and of values. A part without a schema stays text.
 #[derive(Default)]
 pub(crate) struct Encoder([Option<Arc<RegisteredSchema>>; 2]);
 

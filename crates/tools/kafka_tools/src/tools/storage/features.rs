@@ -1,6 +1,6 @@
 //! `ottla storage version-mapping` and `feature-dependencies`: Kafka 4.4's table of features.
 //!
-//! They describe Apache Kafka's features, including any that Ottla does not implement.
+//! Both commands describe Apache Kafka's features, including any that Ottla does not implement.
 
 use metadata::features::{
     ALL, FeatureDefinition, METADATA_VERSIONS, UNSTABLE_METADATA_VERSIONS, metadata_version_by_name,
@@ -33,6 +33,7 @@ pub(in crate::tools) fn version_mapping(release: Option<&str>, console: &mut Con
             (found.ok_or_else(unknown)?, text)
         }
     };
+
     console.line(format_args!("{METADATA_VERSION}={version} ({name})"));
     for feature in ALL {
         console.line(format_args!("{}={}", feature.name, feature.default_level(version)));
@@ -40,7 +41,7 @@ pub(in crate::tools) fn version_mapping(release: Option<&str>, console: &mut Con
     Ok(())
 }
 
-/// Prints what each `NAME=LEVEL` needs, up to the first that is wrong.
+/// Prints the dependencies of each `NAME=LEVEL`. Stops at the first argument that is invalid.
 pub(in crate::tools) fn dependencies<'a>(
     asked: impl Iterator<Item = &'a str>,
     console: &mut Console,
@@ -55,6 +56,7 @@ pub(in crate::tools) fn dependencies<'a>(
         let Ok(level) = level.parse::<i16>() else {
             return failed(format!("Invalid version format: {level} for feature {name}"));
         };
+
         let needs = needs(name, level)?;
         let shown = shown(name, level);
         if needs.is_empty() {
@@ -83,7 +85,7 @@ fn needs(name: &str, level: i16) -> Result<&'static [(&'static str, i16)]> {
     }
 }
 
-/// `group.version=1`, and `metadata.version=23 (4.0-IV1)`.
+/// Formats a feature level: `group.version=1`, or `metadata.version=23 (4.0-IV1)`.
 fn shown(name: &str, level: i16) -> String {
     let version = metadata_versions().find(|(known, _)| name == METADATA_VERSION && *known == level);
     let version = version.map(|(_, version)| format!(" ({version})")).unwrap_or_default();

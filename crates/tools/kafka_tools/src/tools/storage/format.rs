@@ -30,8 +30,10 @@ pub(super) fn run(arguments: &Arguments, config: &NodeConfig, console: &mut Cons
         voters: voters(arguments, config)?,
         ignore_formatted: arguments.has("ignore-formatted"),
     };
-    let mut tell = |line| console.line(format_args!("{line}"));
-    let ran = format.run_with_users(&users, &OsDisk, WallTime(time::now_ms()), &mut SystemRandom, &mut tell);
+
+    let mut print_line = |line| console.line(format_args!("{line}"));
+    let ran =
+        format.run_with_users(&users, &OsDisk, WallTime(time::now_ms()), &mut SystemRandom, &mut print_line);
     ran.map_err(|error| Failure::Error(error.to_string()))
 }
 
@@ -62,6 +64,7 @@ fn voters(arguments: &Arguments, config: &NodeConfig) -> Result<InitialVoters> {
             Ok(InitialVoters::Configured)
         };
     }
+
     if standalone {
         if !config.roles.controller {
             return failed("You can only use --standalone on a controller.");
@@ -80,10 +83,10 @@ fn voters(arguments: &Arguments, config: &NodeConfig) -> Result<InitialVoters> {
     )
 }
 
-/// The levels of `kraft.version` that there are.
+/// The lowest and the highest level of `kraft.version`.
 const KRAFT_VERSIONS: (i16, i16) = (0, 1);
 
-/// This node as a voter.
+/// Describes this node as a voter.
 fn local_voter(config: &NodeConfig) -> Voter {
     let endpoint = |listener: Listener| Endpoint {
         name: listener.name,
@@ -98,7 +101,7 @@ fn local_voter(config: &NodeConfig) -> Voter {
     }
 }
 
-/// `1@host:9093:directory-id,2@…`.
+/// Parses `--initial-controllers`: `1@host:9093:directory-id,2@…`.
 fn initial_voters(text: &str) -> Result<VoterSet> {
     let mut voters: Vec<Voter> = Vec::new();
     for text in text.split(',').map(str::trim).filter(|text| !text.is_empty()) {
@@ -113,12 +116,13 @@ fn initial_voters(text: &str) -> Result<VoterSet> {
 
 /// Parses `1@host:9093:directory-id`. An IPv6 address is in brackets.
 fn initial_voter(text: &str) -> std::result::Result<Voter, String> {
-    let unread = |what: &str| format!("Failed to parse {what} in dynamic voter string.");
+    let unparsable = |what: &str| format!("Failed to parse {what} in dynamic voter string.");
     let (id, rest) = text.split_once('@').ok_or("No @ found in dynamic voter string.")?;
-    let id: i32 = id.parse().map_err(|_| unread("node id"))?;
+    let id: i32 = id.parse().map_err(|_| unparsable("node id"))?;
     if id < 0 {
         return Err(format!("Invalid negative node id {id} in dynamic voter string."));
     }
+
     let (host, rest) = match rest.strip_prefix('[') {
         Some(bracketed) => {
             let closed = bracketed.split_once(']');
@@ -128,10 +132,11 @@ fn initial_voter(text: &str) -> std::result::Result<Voter, String> {
         None => rest.split_once(':').map_or((rest, None), |(host, rest)| (host, Some(rest))),
     };
     let rest = rest.ok_or("No colon following hostname could be found.")?;
+
     let (port, directory) = rest.split_once(':').ok_or("No colon following port could be found.")?;
-    let port: i32 = port.parse().map_err(|_| unread("port"))?;
+    let port: i32 = port.parse().map_err(|_| unparsable("port"))?;
     let port = u16::try_from(port).map_err(|_| format!("Invalid port {port} in dynamic voter string."))?;
-    let directory = DirectoryId(directory.parse().map_err(|_| unread("directory ID"))?);
+    let directory = DirectoryId(directory.parse().map_err(|_| unparsable("directory ID"))?);
     let endpoints = vec![Endpoint { name: "CONTROLLER".to_owned(), host: host.to_owned(), port }];
     Ok(Voter { key: ReplicaKey::new(NodeId(id), directory), endpoints, kraft_versions: KRAFT_VERSIONS })
 }

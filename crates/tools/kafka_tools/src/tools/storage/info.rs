@@ -9,7 +9,7 @@ use super::directories;
 use crate::console::Console;
 use crate::failure::{Failure, Result};
 
-/// Prints what the directories are. A problem is a failure.
+/// Prints the node's directories and their identity. Fails if they have a problem.
 pub(super) fn run(config: &NodeConfig, console: &mut Console) -> Result<()> {
     let mut found = Vec::new();
     let mut problems = Vec::new();
@@ -34,6 +34,7 @@ pub(super) fn run(config: &NodeConfig, console: &mut Console) -> Result<()> {
             Err(error) => problems.push(format!("Error loading {shown}/{FILE_NAME}: {error}")),
         }
     }
+
     print_list(console, ["Found log directory:", "Found log directories:"], &found);
     if let Some(meta) = &first {
         console.line(format_args!("Found metadata: {}\n", describe(meta)));
@@ -49,11 +50,11 @@ pub(super) fn run(config: &NodeConfig, console: &mut Console) -> Result<()> {
     if problems.is_empty() { Ok(()) } else { Err(Failure::Said) }
 }
 
-/// Why the two cannot be directories of one node.
-fn mismatch(one: &MetaProperties, other: &MetaProperties) -> Option<&'static str> {
-    if one.cluster_id != other.cluster_id {
+/// Returns why two `meta.properties` cannot belong to the same node, if they cannot.
+fn mismatch(first: &MetaProperties, other: &MetaProperties) -> Option<&'static str> {
+    if first.cluster_id != other.cluster_id {
         Some("Mismatched cluster IDs between storage directories.")
-    } else if one.node_id != other.node_id {
+    } else if first.node_id != other.node_id {
         Some("Mismatched node IDs between storage directories.")
     } else {
         None
@@ -69,7 +70,7 @@ fn print_list(console: &mut Console, heads: [&str; 2], lines: &[String]) {
     console.line(format_args!(""));
 }
 
-/// As Kafka prints its properties: by name.
+/// Formats the properties as Kafka prints them, sorted by name.
 fn describe(meta: &MetaProperties) -> String {
     let mut pairs = Vec::new();
     pairs.extend(meta.cluster_id.as_ref().map(|id| format!("cluster.id={id}")));

@@ -12,7 +12,7 @@ use quorum::Endpoint;
 use storage::disk::Lock;
 use storage::disk::os::OsDisk;
 
-use super::verify::held;
+use super::verify::lock_directory;
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
 use crate::flags::Arguments;
@@ -29,17 +29,20 @@ pub(super) fn recover(arguments: &Arguments, config: &NodeConfig, console: &mut 
     let source = other.as_ref().map_or(&own, |(_, other)| other);
     let summary = source.summary(now()).map_err(failure)?;
     describe(from.unwrap_or(own_dir), &summary, console);
+
     if !arguments.has("execute") {
         console
             .line(format_args!("Nothing was changed. With --execute, the quorum continues from this log."));
         return Ok(());
     }
+
     let node = config.node_id;
     if !config.roles.controller {
         return failed(format!(
             "Node {node} is not a controller. Copy its directory to a controller, and name it there with --from."
         ));
     }
+
     let endpoints = config.controllers_as_told().into_iter().map(|listener| Endpoint {
         name: listener.name,
         host: listener.host.unwrap_or_default(),
@@ -75,6 +78,7 @@ pub(super) fn reset(arguments: &Arguments, config: &NodeConfig, console: &mut Co
         Ok(summary) => describe(dir, summary, console),
         Err(error) => console.line(format_args!("The metadata log cannot be loaded: {error}")),
     }
+
     if !arguments.has("execute") {
         console.line(format_args!("Nothing was changed. With --execute, this log is quarantined."));
         return Ok(());
@@ -86,6 +90,7 @@ pub(super) fn reset(arguments: &Arguments, config: &NodeConfig, console: &mut Co
              rejoin-quorum, or add --accept-data-loss.",
         );
     }
+
     report_quarantine(own.reset(now()).map_err(failure)?, console);
     console.line(format_args!("Node {} fetches the quorum's metadata at its next start.", config.node_id));
     if config.roles.controller {
@@ -97,7 +102,7 @@ pub(super) fn reset(arguments: &Arguments, config: &NodeConfig, console: &mut Co
 }
 
 fn open(dir: &Path, config: &NodeConfig) -> Result<(Option<Box<dyn Lock>>, StoredMetadata)> {
-    let (lock, voters) = (held(dir, true)?, config.voters.iter().map(|voter| voter.id).collect());
+    let (lock, voters) = (lock_directory(dir, true)?, config.voters.iter().map(|voter| voter.id).collect());
     Ok((lock, StoredMetadata::new(Arc::new(OsDisk), dir, voters).map_err(failure)?))
 }
 

@@ -15,7 +15,7 @@ use storage::journal;
 use storage::repair::{Known, Plan, Remedy, default_kept, repair};
 use storage::verify::verify;
 
-use super::{SystemRandom, verify::held};
+use super::{SystemRandom, verify::lock_directory};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::Arguments;
@@ -34,11 +34,12 @@ pub(super) fn run(
     }
     let mut left = 0;
     for dir in directories {
-        left += one(dir, &known, kept.as_deref(), arguments.has("execute"), console)?;
+        left += repair_directory(dir, &known, kept.as_deref(), arguments.has("execute"), console)?;
     }
     if left == 0 { Ok(()) } else { Err(Failure::Said) }
 }
 
+/// Collects the ids that the user supplies, for repairs that cannot read them from the directory.
 fn known(arguments: &Arguments, node_id: Option<NodeId>) -> Result<Known> {
     let id = |flag: &str, text: &str| -> Result<Uuid> {
         text.parse().map_err(|_| Failure::Error(format!("--{flag} {text}: not an id")))
@@ -50,6 +51,7 @@ fn known(arguments: &Arguments, node_id: Option<NodeId>) -> Result<Known> {
         };
         topic_ids.insert(topic.to_owned(), TopicId(id("topic-id", topic_id)?));
     }
+
     let given = arguments.get("node-id").map(|text| text.parse().map(NodeId));
     let given = given.transpose().map_err(|_| Failure::Error("--node-id: not a number".to_owned()))?;
     let directory_id = arguments.get("directory-id").map(|text| id("directory-id", text)).transpose()?;
@@ -63,7 +65,7 @@ fn known(arguments: &Arguments, node_id: Option<NodeId>) -> Result<Known> {
 }
 
 /// Checks one directory, and repairs it with `--execute`. Returns the number of remaining findings.
-fn one(
+fn repair_directory(
     dir: &Path,
     known: &Known,
     kept: Option<&Path>,
@@ -72,7 +74,8 @@ fn one(
 ) -> Result<usize> {
     let as_failure = |error: storage::Error| Failure::Error(error.to_string());
     let shown = dir.display();
-    let _held = held(dir, execute)?;
+    let _lock = lock_directory(dir, execute)?;
+
     let has_journal = journal::exists(&OsDisk, dir).map_err(as_failure)?;
     if execute && has_journal {
         let quarantined = journal::recover(&OsDisk, dir).map_err(as_failure)?;
@@ -86,6 +89,7 @@ fn one(
             ));
         }
     }
+
     let report = verify(&OsDisk, dir).map_err(as_failure)?;
     let plan = Plan::of(&OsDisk, dir, &report, known).map_err(as_failure)?;
     for (finding, remedy) in &plan.steps {
@@ -96,6 +100,7 @@ fn one(
         };
         console.line(format_args!("{mark} {finding} - {remedy}"));
     }
+
     if plan.to_repair() == 0 || !execute {
         console.line(format_args!(
             "{shown}: {} to repair{}, {} unrepairable",
@@ -110,6 +115,7 @@ fn one(
         }
         return Ok(plan.to_repair() + plan.to_ask());
     }
+
     let now = Now { wall: WallTime(time::now_ms()), ..Now::default() };
     let beside = default_kept(dir, now.wall.0);
     let kept = kept.unwrap_or(&beside);
@@ -120,6 +126,7 @@ fn one(
     for lost in &done.lost {
         console.line(format_args!("LOST   {lost}"));
     }
+
     let after = verify(&OsDisk, dir).map_err(as_failure)?;
     let wrong = Vec::from_iter(after.wrong().filter(|finding| !finding.is_gap()));
     for finding in &wrong {

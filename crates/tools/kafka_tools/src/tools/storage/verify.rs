@@ -31,7 +31,7 @@ pub(super) fn run(directories: &[PathBuf], console: &mut Console) -> Result<()> 
 }
 
 /// Locks a directory. Unless `always` is set, a missing lock file is not created and no lock is taken.
-pub(super) fn held(dir: &Path, always: bool) -> Result<Option<Box<dyn Lock>>> {
+pub(super) fn lock_directory(dir: &Path, always: bool) -> Result<Option<Box<dyn Lock>>> {
     let shown = dir.display();
     if !dir.is_dir() {
         return failed(format!("{shown} is not a directory"));
@@ -40,17 +40,17 @@ pub(super) fn held(dir: &Path, always: bool) -> Result<Option<Box<dyn Lock>>> {
     if !always && !lock.exists() {
         return Ok(None);
     }
-    let held = OsDisk.lock(&lock).map_err(|error| match error.kind() {
+    let locked = OsDisk.lock(&lock).map_err(|error| match error.kind() {
         std::io::ErrorKind::WouldBlock => Failure::Error(format!(
             "{shown} is in use by another process (its .lock is held); stop that process first"
         )),
         _ => Failure::Error(format!("{} cannot be locked: {error}", lock.display())),
     });
-    held.map(Some)
+    locked.map(Some)
 }
 
 fn walk(dir: &Path) -> Result<Report> {
-    let _held = held(dir, false)?;
+    let _lock = lock_directory(dir, false)?;
     verify(&OsDisk, dir).map_err(|error| Failure::Error(error.to_string()))
 }
 

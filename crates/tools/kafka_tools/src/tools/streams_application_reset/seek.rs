@@ -10,7 +10,7 @@ use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
 use crate::flags::Arguments;
 use crate::time;
-use crate::tools::hash_order::walked_partitions;
+use crate::tools::hash_order::partitions_in_hash_order;
 use crate::tools::reset_offsets_file;
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
@@ -140,7 +140,7 @@ impl Reset<'_> {
         let (starts, ends) =
             (self.listed(partitions, OffsetSpec::Earliest).await?, self.ends(partitions).await?);
         let mut offsets = Offsets::new();
-        for partition in walked_partitions(partitions.iter().cloned()) {
+        for partition in partitions_in_hash_order(partitions.iter().cloned()) {
             let (start, end, offset) = (starts[&partition], ends[&partition], Offset(wanted[&partition]));
             let (nearest, what) = match offset {
                 offset if offset >= end => (end, "higher than latest"),

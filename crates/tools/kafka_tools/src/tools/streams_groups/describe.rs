@@ -10,8 +10,8 @@ use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequ
 use crate::console::Console;
 use crate::failure::Result;
 use crate::flags::Arguments;
-use crate::tools::group_admin::{nested, or_missing, print_error, print_lines, result_of};
-use crate::tools::hash_order::walked_partitions;
+use crate::tools::group_admin::{execution_exception, or_missing, print_error, print_lines, result_of};
+use crate::tools::hash_order::partitions_in_hash_order;
 use crate::tools::table::{Width, table};
 
 pub(super) async fn print(
@@ -35,7 +35,7 @@ pub(super) async fn print(
         }
         state(group, verbose)
     } else if group.members.is_empty() {
-        // Kafka's tool prints nothing at all.
+        // For an empty group, Kafka's tool prints nothing on standard output.
         console.error(format_args!("Streams group '{}' has no active members.", group.group_id));
         Vec::new()
     } else if arguments.has("members") {
@@ -60,14 +60,16 @@ async fn topology(admin: &Admin, group: &ConsumerGroupDescription) -> Result<Vec
             "No topology description is stored for streams group '{id}'."
         ));
     };
+
     let subtopologies = description
         .subtopologies
         .into_iter()
-        .map(|one| (format!("Sub-topology: {}", one.subtopology_id), one.nodes));
+        .map(|subtopology| (format!("Sub-topology: {}", subtopology.subtopology_id), subtopology.nodes));
     let stores = description
         .global_stores
         .into_iter()
-        .map(|one| ("Global store".to_owned(), vec![one.source, one.processor]));
+        .map(|store| ("Global store".to_owned(), vec![store.source, store.processor]));
+
     let mut lines = vec!["Topologies:".to_owned()];
     for (title, nodes) in subtopologies.chain(stores) {
         lines.push(format!("   {title}"));
@@ -77,9 +79,9 @@ async fn topology(admin: &Admin, group: &ConsumerGroupDescription) -> Result<Vec
                 3 => format!("    Sink: {} (topic: {})", node.name, or_missing(node.sink_topic)),
                 _ => format!("    Processor: {} (stores: [{}])", node.name, node.stores.join(", ")),
             });
-            lines.extend(
-                (!node.successors.is_empty()).then(|| format!("      --> {}", node.successors.join(", "))),
-            );
+            if !node.successors.is_empty() {
+                lines.push(format!("      --> {}", node.successors.join(", ")));
+            }
         }
     }
     Ok(lines)
@@ -118,6 +120,7 @@ fn members(description: &StreamsGroupDescription, verbose: bool) -> Vec<String> 
         (("CLIENT-ID", Width::Least(15)), true),
         (("ASSIGNMENTS", Width::Fixed(0)), true),
     ];
+
     let rows = group.members.iter().zip(&description.members).map(|(member, streams)| {
         let target = if verbose { tasks(&streams.target_tasks, "TARGET-") } else { String::new() };
         let cells = [
@@ -138,12 +141,13 @@ fn members(description: &StreamsGroupDescription, verbose: bool) -> Vec<String> 
             .map(|(cell, _)| cell)
             .collect()
     });
+
     let shown: Vec<_> =
         columns.iter().filter(|(_, always)| *always || verbose).map(|(column, _)| *column).collect();
     table(&shown, &rows.collect::<Vec<_>>())
 }
 
-/// `ACTIVE: 0:[0,1]; 1:[2]; STANDBY: 0:[2]; `.
+/// Formats tasks as `ACTIVE: 0:[0,1]; 1:[2]; STANDBY: 0:[2]; `.
 fn tasks(tasks: &StreamsTasks, prefix: &str) -> String {
     let mut text = String::new();
     for (role, tasks) in [("ACTIVE", &tasks.active), ("STANDBY", &tasks.standby), ("WARMUP", &tasks.warmup)] {
@@ -160,11 +164,14 @@ fn tasks(tasks: &StreamsTasks, prefix: &str) -> String {
 
 async fn offsets(admin: &Admin, group: &ConsumerGroupDescription, verbose: bool) -> Result<Vec<String>> {
     let name = &group.group_id;
-    let partitions = walked_partitions(group.members.iter().flat_map(|member| member.assignment.clone()));
+    let partitions =
+        partitions_in_hash_order(group.members.iter().flat_map(|member| member.assignment.clone()));
     let starts = listed(admin, &partitions, OffsetSpec::Earliest).await?;
     let ends = listed(admin, &partitions, OffsetSpec::Latest).await?;
     let committed = result_of(admin.list_consumer_group_offsets(&[name]).await, name);
-    let committed: HashMap<_, _> = committed.map_err(|error| nested(&error))?.into_iter().collect();
+    let committed: HashMap<_, _> =
+        committed.map_err(|error| execution_exception(&error))?.into_iter().collect();
+
     let mut columns =
         vec![("GROUP", Width::Least(15)), ("TOPIC", Width::Least(15)), ("PARTITION", Width::Fixed(10))];
     match verbose {
@@ -174,6 +181,7 @@ async fn offsets(admin: &Admin, group: &ConsumerGroupDescription, verbose: bool)
         ),
         false => columns.push(("OFFSET-LAG", Width::Fixed(0))),
     }
+
     let rows = partitions.iter().map(|partition| {
         let (committed, end) = (committed.get(partition), ends[partition]);
         let offset = committed.map(|committed| committed.offset);
@@ -195,6 +203,10 @@ async fn listed(
     spec: OffsetSpec,
 ) -> Result<HashMap<TopicPartition, Offset>> {
     let wanted: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-    let listed = admin.list_offsets(&wanted).await.map_err(|error| nested(&error))?.into_iter();
-    listed.map(|(partition, one)| Ok((partition, one.map_err(|error| nested(&error))?.offset))).collect()
+    let listed = admin.list_offsets(&wanted).await.map_err(|error| execution_exception(&error))?.into_iter();
+    listed
+        .map(|(partition, result)| {
+            Ok((partition, result.map_err(|error| execution_exception(&error))?.offset))
+        })
+        .collect()
 }

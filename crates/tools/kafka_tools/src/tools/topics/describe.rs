@@ -12,7 +12,7 @@ use crate::console::Console;
 use crate::failure::{Failure, Result, usage};
 use crate::flags::Arguments;
 
-/// Flags that choose what is shown; one at most.
+/// The flags that choose what is shown. At most one may be given.
 pub(super) const FILTERS: [&str; 5] = [
     "topics-with-overrides",
     "unavailable-partitions",
@@ -21,7 +21,7 @@ pub(super) const FILTERS: [&str; 5] = [
     "at-min-isr-partitions",
 ];
 
-/// Brokers that a partition is moving to, and away from.
+/// For each partition that is being reassigned, the brokers that it gains and those that it loses.
 type Moves = HashMap<(Arc<str>, i32), (Vec<NodeId>, Vec<NodeId>)>;
 
 pub(super) async fn run(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Result<()> {
@@ -30,6 +30,7 @@ pub(super) async fn run(admin: &Admin, arguments: &Arguments, console: &mut Cons
         return usage(format!("Only one of [{}] can be used at any time.", filter.join(", ")));
     }
     let filter = filter.first().copied();
+
     let topics = match arguments.get("topic-id") {
         Some(text) if !arguments.has("topic") => {
             let id = text.parse().map(TopicId).map_err(|error| Failure::Error(format!("{error}")))?;
@@ -40,20 +41,23 @@ pub(super) async fn run(admin: &Admin, arguments: &Arguments, console: &mut Cons
     if topics.is_empty() {
         return Ok(());
     }
+
     let configs = configs(admin, &topics).await?;
     let moves = moves(admin, &topics).await?;
     let alive: Vec<NodeId> = admin.cluster().metadata().brokers.keys().copied().collect();
+
     for described in admin.describe_topics(&topics).await? {
         let topic = described?;
         let configs = configs.get(&topic.name).map(Vec::as_slice).unwrap_or_default();
-        let own: Vec<&ConfigEntry> =
+        let overrides: Vec<&ConfigEntry> =
             configs.iter().filter(|entry| entry.source != ConfigSource::Default).collect();
-        if filter.is_none() || filter == Some("topics-with-overrides") && !own.is_empty() {
-            console.line(format_args!("{}", head(&topic, &own)));
+        if filter.is_none() || filter == Some("topics-with-overrides") && !overrides.is_empty() {
+            console.line(format_args!("{}", head(&topic, &overrides)));
         }
         if filter == Some("topics-with-overrides") {
             continue;
         }
+
         let min_isr = configs.iter().find(|entry| entry.name == "min.insync.replicas");
         let min_isr = min_isr.and_then(|entry| entry.value.as_deref()?.parse().ok()).unwrap_or(1);
         for row in topic.partitions.iter().filter(|row| is_shown(filter, row, min_isr, &alive)) {
@@ -74,7 +78,7 @@ fn is_shown(filter: Option<&str>, row: &TopicPartitionDescription, min_isr: usiz
     }
 }
 
-fn head(topic: &TopicDescription, own: &[&ConfigEntry]) -> String {
+fn head(topic: &TopicDescription, overrides: &[&ConfigEntry]) -> String {
     let config =
         |entry: &&ConfigEntry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("null"));
     format!(
@@ -83,7 +87,7 @@ fn head(topic: &TopicDescription, own: &[&ConfigEntry]) -> String {
         topic.id,
         topic.partitions.len(),
         topic.partitions.first().map_or(0, |row| row.replicas.len()),
-        own.iter().map(config).collect::<Vec<_>>().join(","),
+        overrides.iter().map(config).collect::<Vec<_>>().join(","),
     )
 }
 

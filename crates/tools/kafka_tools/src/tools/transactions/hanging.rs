@@ -7,7 +7,7 @@ use base::ids::{NodeId, ProducerId};
 use client::admin::ProducerState;
 use client::{Admin, TopicPartition};
 
-use super::{print, told};
+use super::{print, with_context};
 use crate::console::Console;
 use crate::failure::{Result, failed};
 use crate::flags::Arguments;
@@ -27,17 +27,20 @@ pub(super) async fn find(admin: &Admin, arguments: &Arguments, console: &mut Con
     }
     let minutes = arguments.parsed("max-transaction-timeout")?.unwrap_or(MAX_TIMEOUT_MINUTES);
     let index: Option<i32> = arguments.parsed("partition")?;
-    let partitions = told(admin.partitions_of(topic, broker).await, FAILURE.to_owned())?;
-    let asked = partitions.into_iter().filter(|one| index.is_none_or(|index| one.partition.0 == index));
+
+    let partitions = with_context(admin.partitions_of(topic, broker).await, FAILURE.to_owned())?;
+    let asked =
+        partitions.into_iter().filter(|partition| index.is_none_or(|index| partition.partition.0 == index));
     let mut open: Vec<(TopicPartition, ProducerState)> = Vec::new();
     for partition in asked {
-        let producers = told(admin.describe_producers(&partition).await, FAILURE.to_owned())?;
+        let producers = with_context(admin.describe_producers(&partition).await, FAILURE.to_owned())?;
         let late = producers
             .into_iter()
             .filter(|producer| producer.transaction_start.is_some() && minutes_since(producer) >= minutes);
         open.extend(late.map(|producer| (partition.clone(), producer)));
     }
     let hanging = unknown(admin, open).await?;
+
     let rows = hanging.into_iter().map(|(partition, producer)| {
         vec![
             partition.topic.to_string(),
@@ -76,14 +79,15 @@ async fn unknown(
     if open.is_empty() {
         return Ok(open);
     }
-    let listed = told(admin.list_transactions(None, None).await, FAILURE.to_owned())?;
+    let listed = with_context(admin.list_transactions(None, None).await, FAILURE.to_owned())?;
     let ids: BTreeMap<ProducerId, String> =
         listed.into_iter().map(|listing| (listing.producer_id, listing.transactional_id)).collect();
+
     let mut hanging = Vec::new();
     for (partition, producer) in open {
         let known = match ids.get(&producer.producer_id) {
             Some(id) => {
-                let transaction = told(admin.describe_transaction(id).await, FAILURE.to_owned())?;
+                let transaction = with_context(admin.describe_transaction(id).await, FAILURE.to_owned())?;
                 transaction.partitions.contains(&partition)
             }
             None => false,
