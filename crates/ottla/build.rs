@@ -36,15 +36,18 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let is_native =
         var("TARGET").is_ok_and(|target| target.ends_with("-linux-gnu") && var("HOST") == Ok(target));
+
     if is_native && host_glibc() >= Some(GLIBC_WITH_RELR) {
-        // Unpacked, they are 4 MiB that every start reads.
+        // Unpacked, the relocations are 4 MiB that every start reads.
         println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
+
     let is_release = var("PROFILE").is_ok_and(|profile| profile == "release");
     // A backtrace can name the wrong one of two merged functions, so development builds keep both.
     if is_release && linker_accepts(FOLD_IDENTICAL_CODE) {
         println!("cargo::rustc-link-arg-bins={FOLD_IDENTICAL_CODE}");
     }
+
     // Relocating the unoptimized executable is most of a short command's time, and the tests run thousands. Only
     // development builds give up address randomization for that.
     let is_static = var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|features| features.contains("crt-static"));

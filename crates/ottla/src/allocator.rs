@@ -1,7 +1,8 @@
-//! The system's allocator, which ends the process of a service at an allocation that would exceed its memory limit.
+//! The global allocator: the system's, with a check that ends a service's process at an allocation that would exceed
+//! its memory limit.
 //!
-//! The supervisor samples a service's memory, so it notices one huge allocation only after part of it is in use. Small
-//! allocations are left to it, and cost one comparison here. A node's own process has no limit.
+//! The supervisor samples a service's memory, so it would notice one huge allocation only after part of it is in use.
+//! Small allocations are left to the supervisor, and cost one comparison here. A node's own process has no limit.
 
 #![expect(unsafe_code, reason = "an allocator has no safe form")]
 
@@ -16,6 +17,7 @@ use crate::services::ThreadEvent;
 
 /// The exit code of a process whose allocation was refused.
 pub const EXIT_OVER_LIMIT: i32 = 86;
+/// The size from which an allocation is checked against the limit.
 const LARGE: usize = 8 << 20;
 
 static LIMIT: AtomicU64 = AtomicU64::new(u64::MAX);
@@ -36,7 +38,7 @@ pub fn limit() -> u64 {
     LIMIT.load(Ordering::Relaxed)
 }
 
-/// Returns the resident anonymous memory of a process, given its id or `self`. It needs Linux's `/proc`.
+/// Returns the resident anonymous memory of a process, given its id or `self`. Returns `None` without Linux's `/proc`.
 pub fn memory_of(process: impl std::fmt::Display) -> Option<u64> {
     let text = crate::procfs::read(format!("/proc/{process}/statm"))?;
     let mut pages = text.split(' ').skip(1).map(|field| field.parse::<u64>().ok());
@@ -51,7 +53,8 @@ fn check(growth: usize) {
     }
 }
 
-/// Its own allocations are small, so it does not recurse.
+/// Ends the process if `growth` more bytes would exceed the limit. This function's own allocations are small, so it
+/// does not recurse.
 #[cold]
 #[inline(never)]
 fn check_large(growth: u64) {

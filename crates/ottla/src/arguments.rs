@@ -152,9 +152,9 @@ pub enum Command {
     ChildNode(String),
     /// Run a temporary cluster until its command or standard input ends.
     Ephemeral(EphemeralArguments),
-    /// Run the process that owns the nodes and the directory of such a cluster.
+    /// Run the process that owns the nodes and the directory of a temporary cluster.
     EphemeralSupervisor(EphemeralArguments),
-    /// Run one of its nodes. `task` is from the supervisor.
+    /// Run one node of a temporary cluster. `task` is the supervisor's instruction, as JSON.
     EphemeralNode { task: String, server: ServerArguments },
     /// Run this service for the parent process, which passes its settings on standard input.
     ChildService(String),
@@ -176,14 +176,14 @@ pub enum Command {
     Connect {
         /// `connect`, or a worker's own name: `connect-standalone`.
         name: String,
-        /// Its arguments.
+        /// The arguments after the name.
         arguments: Vec<String>,
     },
     /// Run one of Kafka's tools.
     Tool {
-        /// Its name without `.sh`, such as `kafka-topics`.
+        /// The tool's name without `.sh`, such as `kafka-topics`.
         name: String,
-        /// Its own arguments.
+        /// The arguments after the tool's name.
         arguments: Vec<String>,
     },
 }
@@ -228,7 +228,7 @@ impl ServerArguments {
         self.launcher == Launcher::Server && self.file.is_none()
     }
 
-    /// Whether scripts written for Kafka may be waiting for its startup message.
+    /// Whether scripts written for Kafka may be waiting for Kafka's startup message in the log.
     pub fn logs_like_kafka(&self) -> bool {
         self.reads_environment() || self.launcher == Launcher::KafkaScript
     }
@@ -253,12 +253,15 @@ impl Command {
             [] => ("ottla", &[][..]),
             [program, rest @ ..] => (program.as_str(), rest),
         };
+
+        // Through a symlink, the program's own name selects the command.
         if let Some(name) = worker_name(program) {
             return Ok(Self::Connect { name, arguments: rest.to_vec() });
         }
         if let Some(name) = tool_name(program) {
             return tool(name, rest);
         }
+
         let Some((first, rest)) = rest.split_first() else {
             return Ok(Self::Server(ServerArguments::default()));
         };
@@ -336,7 +339,7 @@ impl Command {
     }
 }
 
-/// The tool that a program name or command stands for: `kafka-topics.sh` is `kafka-topics`.
+/// Returns the tool that a program name or command stands for: `kafka-topics.sh` is `kafka-topics`.
 fn tool_name(program: &str) -> Option<String> {
     let name = Path::new(program).file_name()?.to_str()?;
     let name = name.strip_suffix(".sh").unwrap_or(name);
@@ -350,7 +353,8 @@ fn worker_name(program: &str) -> Option<String> {
     name.starts_with("connect-").then(|| name.to_owned())
 }
 
-/// Kafka's server scripts run here; the other tools parse their own arguments.
+/// Returns the command for one of Kafka's tools. The server scripts are parsed here, and the other tools parse their
+/// own arguments.
 fn tool(name: String, arguments: &[String]) -> Result<Command, UsageError> {
     match name.as_str() {
         "kafka-server-start" => server_start(arguments),
@@ -396,6 +400,7 @@ fn split_flag(argument: &str) -> (&str, Option<&str>) {
     }
 }
 
+/// Parses the arguments of a command that starts a node.
 fn server(arguments: &[String], launcher: Launcher) -> Result<ServerArguments, UsageError> {
     let mut server = ServerArguments { launcher, ..ServerArguments::default() };
     let mut rest = arguments.iter().map(String::as_str);
@@ -414,7 +419,7 @@ fn server(arguments: &[String], launcher: Launcher) -> Result<ServerArguments, U
                     Some(address.ok_or_else(|| needs("[HOST:]PORT, such as 19092 or 0.0.0.0:9092"))?);
             }
             "--data-dir" => {
-                // `log.dirs` is a list.
+                // A comma would split the path, because `log.dirs` is a list.
                 let directory = value().filter(|path| !path.is_empty() && !path.contains(','));
                 server.data_dir = Some(directory.ok_or_else(|| needs("a path without a comma"))?.to_owned());
             }
@@ -444,6 +449,7 @@ fn listen_address(text: &str) -> Option<String> {
     } else {
         text.rsplit_once(':')?
     };
+
     let port: u16 = port.parse().ok()?;
     if ["", "0.0.0.0", "::", "[::]"].contains(&host) {
         return Some(format!(":{port}"));

@@ -23,25 +23,28 @@ pub fn run(name: &str, arguments: &[String]) -> ExitCode {
     {
         return crate::exit_code(new_plugin(rest));
     }
+
     // Subcommands that only inspect files do not log.
-    let helps = name == "connect"
+    let only_inspects = name == "connect"
         && arguments.first().is_some_and(|word| ["validate", "preview", "--help"].contains(&&**word));
-    if !helps {
+    if !only_inspects {
         logging::start();
     }
-    if name != "connect" || helps {
+    if name != "connect" || only_inspects {
         let levels = Arc::new(LogLevels::default());
         return ExitCode::from(kafka_tools::connect::run(name, arguments, connectors::PLUGINS, levels));
     }
     crate::exit_code(with_node(arguments))
 }
 
+/// Runs `ottla connect new`, which generates a connector project.
 fn new_plugin(arguments: &[String]) -> Result<(), CommandError> {
     let (is_rust, arguments): (Vec<_>, Vec<_>) =
         arguments.iter().map(String::as_str).partition(|word| *word == "--rust");
     let [kind @ ("source" | "sink"), directory] = arguments[..] else {
         return Err(UsageError::ConnectNew.into());
     };
+
     let (path, is_source) = (Path::new(directory), kind == "source");
     let (class, file, next) = match is_rust.is_empty() {
         true => (
@@ -103,16 +106,19 @@ fn with_node(arguments: &[String]) -> Result<(), CommandError> {
         println!("Kafka Connect is already running on {url}; connectors submitted: {}", files.len());
         return Ok(());
     }
+
     let mut settings = Settings::of(&node)?;
     settings.services.add_connect(worker);
     settings.services.transient_connectors = true;
     let (node, services) = start_with_services(settings)?;
     let url = services.context.url("connect").expect("it was added");
+
     if let Err(error) = submit(&url, &files) {
         drop(services);
         node.stop();
         return Err(error);
     }
+
     println!(
         "Ottla {}, Apache Kafka on {} with Kafka Connect on {}; data in {}",
         env!("CARGO_PKG_VERSION"),
@@ -121,7 +127,7 @@ fn with_node(arguments: &[String]) -> Result<(), CommandError> {
         node.data()
     );
     services.print_addresses();
-    node.run_until_told(services);
+    node.run_until_stopped(services);
     Ok(())
 }
 
@@ -146,26 +152,20 @@ fn submit(url: &str, files: &[String]) -> Result<(), CommandError> {
             Err(CommandError::ConnectRequest(message))
         }
     };
+
     crate::sql::runtime()?.block_on(async {
         let existing = request(Method::GET, "", String::new()).await?;
         for file in files {
             let connector = connect::files::read_connector(Path::new(file))?;
-            let result = if existing.as_array().is_some_and(|names| names.contains(&json!(connector.name))) {
-                request(
-                    Method::PUT,
-                    &format!("/{}/config", http_server::encode_segment(&connector.name)),
-                    json!(connector.config).to_string(),
-                )
-                .await
+            let exists = existing.as_array().is_some_and(|names| names.contains(&json!(connector.name)));
+            let result = if exists {
+                let path = format!("/{}/config", http_server::encode_segment(&connector.name));
+                request(Method::PUT, &path, json!(connector.config).to_string()).await
             } else {
                 let state = connector.initial_state.as_deref().unwrap_or("RUNNING").to_uppercase();
-                request(
-                    Method::POST,
-                    "",
-                    json!({"name": connector.name, "config": connector.config, "initial_state": state})
-                        .to_string(),
-                )
-                .await
+                let body =
+                    json!({"name": connector.name, "config": connector.config, "initial_state": state});
+                request(Method::POST, "", body.to_string()).await
             };
             result.map_err(|source| CommandError::SubmitConnector {
                 file: file.clone(),
@@ -176,7 +176,7 @@ fn submit(url: &str, files: &[String]) -> Result<(), CommandError> {
     })
 }
 
-/// The loggers that `/admin/loggers` sets.
+/// The log level of each logger, as Connect's `/admin/loggers` reads and sets it.
 pub struct LogLevels(Mutex<BTreeMap<&'static str, &'static str>>);
 
 const LOGGERS: [&str; 5] = ["root", "client", "connect", "connectors", "ottla"];
@@ -196,17 +196,17 @@ impl Levels for LogLevels {
 
     fn set(&self, logger: &str, level: &str) -> Vec<String> {
         // ALL and OFF map to the most and least verbose supported levels.
-        let level = if level == "ALL" {
-            "TRACE"
-        } else if level == "OFF" {
-            "FATAL"
-        } else {
-            level
+        let level = match level {
+            "ALL" => "TRACE",
+            "OFF" => "FATAL",
+            level => level,
         };
+
         let known = |names: &[&'static str], name: &str| names.iter().copied().find(|known| *known == name);
         let (Some(logger), Some(level)) = (known(&LOGGERS, logger), known(&LEVELS, level)) else {
             return Vec::new();
         };
+
         let mut levels = self.0.lock();
         if levels.insert(logger, level) == Some(level) {
             return Vec::new();

@@ -104,6 +104,7 @@ impl Deployment {
         self.format.as_ref().map_or(Ok(()), |options| storage::prepare(options, config))
     }
 
+    /// Builds the deployment from variables and mounted files, in the order of the module's diagram.
     fn resolve(
         mut variables: Variables,
         overrides: Properties,
@@ -115,10 +116,15 @@ impl Deployment {
         let file =
             bitnami_file.or_else(|| files.exists(APACHE_CONFIG_FILE).then(|| APACHE_CONFIG_FILE.into()));
         let mut given = file.map_or_else(|| Ok(Properties::new()), |path| read_properties(&path, files))?;
+
         let mut warnings = Vec::new();
         variables.apply(&mut given, &mut warnings)?;
+
+        // The topics are validated now, and created only once the node runs.
         variables.get(topics::VARIABLE).map(topics::parse).transpose()?;
         let cluster_id = cluster_id(&variables)?;
+
+        // Overrides alone do not count as a configuration from the environment.
         let in_container = variables.get(CONTAINER) == Some("true");
         let is_configured = !given.is_empty() || cluster_id.is_some() || is_bitnami || in_container;
         given.extend(overrides);
@@ -129,14 +135,17 @@ impl Deployment {
                     .to_owned(),
             );
         }
+
         if !is_configured {
             return Ok(Self { properties: given, explicit, format: None, warnings });
         }
+
         warnings.extend(variables.without_effect());
         zookeeper::convert(&mut given, &mut warnings)?;
         let initial_controllers = variables.get(bitnami::INITIAL_CONTROLLERS);
         let initial_controllers = initial_controllers.map(storage::parse_controllers).transpose()?;
         let initial_controllers = initial_controllers.unwrap_or_default();
+
         defaults::add_listeners(&mut given, in_container, is_bitnami);
         if let Some(host_name) = variables.get("HOSTNAME") {
             defaults::add_tls_host(&mut given, host_name);
@@ -144,12 +153,14 @@ impl Deployment {
         defaults::add_quorum(&mut given, &initial_controllers);
         defaults::add_replication(&mut given, is_bitnami);
         defaults::add_log_dir(&mut given, is_bitnami, files);
+
         confluent::add_tls(&variables, &mut given, files)?;
         let mut scram_users = Vec::new();
         if is_bitnami {
             bitnami::add_tls(&variables, &mut given, files)?;
             scram_users = bitnami::add_sasl(&variables, &mut given, files, &mut warnings)?;
         }
+
         let has_roles = given.contains_key("process.roles");
         let format = storage::FormatOptions { cluster_id, has_roles, initial_controllers, scram_users };
         Ok(Self { properties: given, explicit, format: Some(format), warnings })
@@ -204,7 +215,7 @@ fn cluster_id(variables: &Variables) -> Result<Option<(&'static str, String)>, E
     }
 }
 
-/// Sets a config unless the user has.
+/// Sets a config unless the user has set it.
 fn set_default(given: &mut Properties, key: &str, value: &str) {
     given.entry(key.to_owned()).or_insert_with(|| value.to_owned());
 }

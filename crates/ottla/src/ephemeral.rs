@@ -70,15 +70,19 @@ fn spawn_supervisor(output: Stdio) -> io::Result<Child> {
         .spawn()
 }
 
+/// Passes standard input on to the supervisor. At its end, or at a signal, closes the supervisor's input and waits for
+/// it.
 async fn forward_input() -> io::Result<ExitStatus> {
     let mut signals = StopSignals::install()?;
     let mut supervisor = spawn_supervisor(Stdio::inherit())?;
     let mut input = supervisor.stdin.take().expect("it is piped");
     let mut exited = tokio::task::spawn_blocking(move || supervisor.wait());
+
     let (sender, mut lines) = unbounded_channel();
     std::thread::spawn(move || {
         io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
     });
+
     loop {
         let line = tokio::select! {
             status = &mut exited => return status?,
@@ -90,6 +94,7 @@ async fn forward_input() -> io::Result<ExitStatus> {
             break;
         }
     }
+
     drop(input);
     exited.await?
 }

@@ -1,4 +1,5 @@
-//! Returns free memory from glibc's arenas to the kernel. Bursts, such as a follower's catch-up, leave some in each.
+//! Returns free memory from glibc's arenas to the kernel. A burst, such as a follower's catch-up, leaves free memory
+//! in each arena.
 
 #![cfg_attr(target_env = "gnu", expect(unsafe_code, reason = "glibc's allocator has no safe interface"))]
 
@@ -6,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use crate::allocator::memory_of;
 
-/// Returning memory locks each arena for a moment.
+/// The time between two trims. A trim locks each arena for a moment, so trims are rare.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The growth below which nothing is returned, in bytes.
 const GROWTH_MIN: u64 = 1 << 20;
-/// How long arenas give up their ends. Only a call of `free` does that, except in the main arena.
+/// How long the low trim threshold stays in force. An arena other than the main one gives up its free end only in a
+/// call of `free`, so the threshold must last until such calls come.
 const TRIM_TIME: Duration = Duration::from_secs(2);
 
 /// Changes a parameter of the allocator, unless the environment tunes it.
@@ -19,7 +21,7 @@ fn set(parameter: i32, value: i32) {
     if !std::env::vars_os()
         .any(|(name, _)| name == "GLIBC_TUNABLES" || name.as_encoded_bytes().starts_with(b"MALLOC_"))
     {
-        // SAFETY: it stores one word under a lock, and each value is valid at any time.
+        // SAFETY: `mallopt` stores one word under a lock, and each value is valid at any time.
         unsafe { libc::mallopt(parameter, value) };
     }
 }
@@ -32,7 +34,7 @@ pub fn limit_arenas() {
     }
 }
 
-/// Returns the free pages between allocations.
+/// Returns the free pages between allocations to the kernel.
 pub fn release_free_memory() {
     #[cfg(feature = "services")]
     crate::allocator::small_blocks::release_free_memory();
@@ -43,7 +45,8 @@ pub fn release_free_memory() {
     }
 }
 
-/// This ends glibc's adaptive thresholds. The fixed ones let buffers of the size of a replica's fetch be reused.
+/// Sets how much free memory an arena keeps at its end. Setting any threshold ends glibc's adaptive thresholds, so the
+/// fixed ones are high enough to let buffers of the size of a replica's fetch be reused.
 #[cfg_attr(not(target_env = "gnu"), expect(unused_variables))]
 fn trim_arena_ends(is_eager: bool) {
     #[cfg(target_env = "gnu")]
@@ -66,7 +69,8 @@ impl Trimmer {
         Self { due: Instant::now() + INTERVAL, is_trimming: false, baseline: memory_of("self").unwrap_or(0) }
     }
 
-    /// Call it about once a second. `release` runs [`release_free_memory`] where it may block.
+    /// Starts or ends a trim, if one is due. Call this about once a second. `release` must run [`release_free_memory`]
+    /// on a thread that may block.
     pub fn tick(&mut self, release: impl FnOnce()) {
         if Instant::now() < self.due {
             return;
@@ -74,7 +78,8 @@ impl Trimmer {
         let used = memory_of("self").unwrap_or(0);
         if self.is_trimming {
             trim_arena_ends(false);
-            (self.is_trimming, self.baseline) = (false, used);
+            self.is_trimming = false;
+            self.baseline = used;
         } else if used > self.baseline + GROWTH_MIN {
             trim_arena_ends(true);
             release();

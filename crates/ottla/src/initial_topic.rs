@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 
 use serde::{Deserialize, Serialize};
 
-/// What is left out takes the cluster's default.
+/// A topic to create. Each setting that is `None` takes the cluster's default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitialTopic {
     pub name: String,

@@ -12,7 +12,13 @@
 //! ottla kafka-topics …           each of Kafka's tools; also under its own name: kafka-topics.sh …
 //! ottla install-aliases DIR      creates symlinks with those names
 //! ```
-//! Without the feature `services` it has the broker and its tools only, and refuses the other commands.
+//! Without the feature `services`, the binary has only the broker and its tools, and refuses the other commands.
+//!
+//! Read `arguments` first, which turns the command line into a `Command`, and then `run` below, which dispatches it.
+//! `node` assembles a broker and a controller from the other crates, and its
+//! `startup_shutdown` shows the order. `services` starts the schema registry, Connect, SQL, the REST proxy and the
+//! console beside a node. `environment` reads a container's variables, and `ephemeral` runs temporary clusters for
+//! tests.
 
 #![expect(unreachable_pub, reason = "in a binary, pub marks what a module offers to the other modules")]
 
@@ -59,17 +65,15 @@ fn main() -> ExitCode {
         Ok(command) => run(command),
         Err(usage) => {
             eprintln!("{usage}");
-            // Kafka's scripts exit with 1.
-            ExitCode::from(if arguments.iter().take(2).any(|word| word.contains("kafka-server-")) {
-                1
-            } else {
-                2
-            })
+            // Kafka's scripts exit with 1 after a usage error, and our own commands with 2.
+            let is_kafka_script = arguments.iter().take(2).any(|word| word.contains("kafka-server-"));
+            ExitCode::from(if is_kafka_script { 1 } else { 2 })
         }
     }
 }
 
-/// Returns whether this process runs a Connect worker or a SQL server, and no broker.
+/// Returns whether this process runs a Connect worker or a SQL server, and no broker. Such a process decodes records
+/// into many small allocations.
 #[cfg(feature = "services")]
 fn decodes_records(command: &Command) -> bool {
     match command {
@@ -102,6 +106,7 @@ fn run(command: Command) -> ExitCode {
         // SAFETY: no other thread exists yet.
         unsafe { allocator::small_blocks::enable() };
     }
+
     match command {
         Command::Help => {
             println!("{}", arguments::USAGE);

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-/// Returns the bytes, or `None` without Linux's `/proc`.
+/// Returns the node's memory in bytes, or `None` without Linux's `/proc`.
 pub fn total() -> Option<u64> {
     lowest(|path| crate::procfs::read(path))
 }
 
-/// `read` returns the text of a file.
+/// Returns the lower of the cgroup's limit and the machine's memory. `read` returns the text of a file.
 fn lowest(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     cgroup_limit(&read).into_iter().chain(machine_memory(&read)).min()
 }
@@ -18,7 +18,8 @@ fn machine_memory(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     total.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// The lowest limit of this process's cgroup and its ancestors. In a container, the mount's root may be that cgroup.
+/// Returns the lowest limit of this process's cgroup and its ancestors. In a container, the root of the mount may be
+/// the process's own cgroup.
 fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let mut limits = Vec::new();
     for line in read(Path::new("/proc/self/cgroup"))?.lines() {
@@ -26,6 +27,8 @@ fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         else {
             continue;
         };
+
+        // The line of cgroup v2 names no controllers. Version 1 has a hierarchy for each controller.
         let (mount, files) = match controllers {
             "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"][..]),
             _ if controllers.split(',').any(|name| name == "memory") => {
@@ -33,6 +36,7 @@ fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             }
             _ => continue,
         };
+
         for group in Path::new(path.trim_start_matches('/')).ancestors() {
             let limit =
                 |file: &&str| read(&Path::new(mount).join(group).join(file))?.trim().parse::<u64>().ok();

@@ -1,6 +1,7 @@
 //! Keeps a static glibc from loading the host's modules for name lookups.
 //!
-//! It would load those that `nsswitch.conf` names, with a second copy of glibc. systemd's `myhostname` then crashes.
+//! glibc would load the modules that `nsswitch.conf` names, and with them a second copy of glibc. systemd's module
+//! `myhostname` then crashes.
 
 /// Restricts lookups to the sources that are built into glibc. Call it before the first thread starts.
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
@@ -19,6 +20,6 @@ pub fn use_built_in_sources() {
     }
 }
 
-/// A dynamic C library can load the host's modules.
+/// Does nothing, because a dynamic C library can load the host's modules.
 #[cfg(not(all(target_env = "gnu", target_feature = "crt-static")))]
 pub fn use_built_in_sources() {}

@@ -4,8 +4,12 @@
 //!  configuration ─► sockets bound ─► directories locked, formatted, logs opened ─► shards, controller
 //!                ─► registered and unfenced ─► serving ─► SIGTERM ─► sockets closed ─► logs closed ─► marked as clean
 //! ```
-//! Invariants: a failed startup changes nothing on disk except for formatting, the clean shutdown marker and
-//! crash recovery. A graceful shutdown writes the clean shutdown marker in every log directory.
+//! Invariants: a failed startup changes nothing on disk except for formatting, the clean shutdown marker and crash
+//! recovery. A graceful shutdown writes the clean shutdown marker in every log directory.
+//!
+//! This file turns arguments into [`Settings`]. Read `startup_shutdown` next, then `host_environment`, which gives the
+//! deterministic core its threads, disks and sockets, and `listeners`. Most other modules run one kind of background
+//! thread.
 
 mod backup_age;
 mod balancer;
@@ -71,14 +75,14 @@ pub struct Settings {
     /// The validated configuration.
     pub config: NodeConfig,
     /// Whether no role was configured, so that the node forms a single-node cluster.
-    pub by_itself: bool,
+    pub is_single_node: bool,
     /// The `ottla.http.*` settings of `/metrics` and `/healthz`, without that prefix.
     pub http: Properties,
-    /// The services that run beside it.
+    /// The services that run beside the node.
     pub services: Plan,
     /// The schema registry that validates records.
     pub registry: RegistrySettings,
-    /// False if the node runs inside another command, and [`Node::run_until_told`] is not called.
+    /// False if the node runs inside another command, and [`Node::run_until_stopped`] is not called.
     pub handles_signals: bool,
 }
 
@@ -95,23 +99,26 @@ pub fn run(arguments: &ServerArguments, parent: Option<Parent>) -> ExitCode {
 fn serve(arguments: &ServerArguments, parent: Option<Parent>) -> Result<(), CommandError> {
     let mut settings = Settings::of(arguments)?;
     settings.registry.expects_default = parent.is_some() && Parent::HAS_REGISTRY;
-    let banner = settings.by_itself;
+    let prints_welcome = settings.is_single_node;
     let node_id = settings.config.node_id;
     let (node, services) = start_with_services(settings)?;
+
     if let Some(parent) = parent {
         parent.publish_services(&node);
     }
+
+    // Scripts that were written for Kafka's images wait for a line in the log, and may expect topics.
     if arguments.logs_like_kafka() {
         environment::log_started(node_id);
     }
     if arguments.reads_environment() {
         environment::create_topics(node.address());
     }
-    if banner {
+    if prints_welcome {
         print!("{}", welcome(&node));
     }
     services.print_addresses();
-    node.run_until_told(services);
+    node.run_until_stopped(services);
     Ok(())
 }
 
@@ -123,10 +130,12 @@ pub fn start_with_services(mut settings: Settings) -> Result<(Node, Services), C
     let plan = std::mem::take(&mut settings.services);
     settings.registry.expects_default |= plan.has_registry();
     let open_host = open_host(&settings.config);
+
     let node = Node::start(settings)?;
     if let Some(host) = open_host {
         plan.warn_of_open_broker(&host, &node.context());
     }
+
     match Services::start(plan, node.context()) {
         Ok(services) => {
             node.service_urls().publish(services.urls());
@@ -168,11 +177,13 @@ impl Settings {
         if let Some(directory) = &arguments.data_dir {
             given.insert("log.dirs".to_owned(), directory.clone());
         }
+
         let mut deployment = if arguments.reads_environment() {
             Deployment::load(given)?
         } else {
             Deployment::without_environment(given)
         };
+
         if let Some(address) = &arguments.listen {
             if has_own_listeners(&deployment.properties) {
                 return Err(SettingsError::ListenWithListeners);
@@ -193,13 +204,15 @@ impl Settings {
             ::security::config_providers::resolve_file(&deployment.properties, net::system::SYSTEM)
                 .map_err(SettingsError::Provider)?;
         environment::zookeeper::refuse_cluster(&given)?;
+
         let is_plain = arguments.file.is_none() && (arguments.listen.is_some() || !has_own_listeners(&given));
         let mut services = Plan::take(&mut given, is_plain)?;
         services.addresses.host.clone_from(&arguments.services_host);
-        let by_itself = !given.contains_key("process.roles");
+
+        let is_single_node = !given.contains_key("process.roles");
         let (given, replaced) = NodeConfig::complete(given);
         replaced.iter().for_each(|sentence| tracing::warn!("{sentence}"));
-        let settings = Self { services, ..Self::parse(given, &deployment.explicit, by_itself)? };
+        let settings = Self { services, ..Self::parse(given, &deployment.explicit, is_single_node)? };
         deployment.prepare_storage(&settings.config)?;
         Ok(settings)
     }
@@ -208,14 +221,19 @@ impl Settings {
     ///
     /// # Errors
     /// A message that names the invalid setting and its value.
-    pub fn parse(given: Properties, set: &BTreeSet<String>, by_itself: bool) -> Result<Self, SettingsError> {
-        let mut settings = Self::validate(given, by_itself)?;
+    pub fn parse(
+        given: Properties,
+        set: &BTreeSet<String>,
+        is_single_node: bool,
+    ) -> Result<Self, SettingsError> {
+        let mut settings = Self::validate(given, is_single_node)?;
         let config = &mut settings.config;
         if config.needs_host_name()
             && let Some(name) = listeners::host_name()
         {
             config.host_name = name;
         }
+
         if let Some(sentence) = unbuilt_security(config).into_iter().next() {
             return Err(SettingsError::NotBuilt(sentence));
         }
@@ -228,27 +246,36 @@ impl Settings {
         {
             tracing::warn!("{prefix}* has no effect without remote.log.storage.system.enable=true");
         }
-        let mut idle = config.set_without_effect();
-        idle.retain(|name| set.contains(*name));
-        for name in std::mem::take(&mut idle) {
-            match base::config::BROKER.get(name).and_then(|definition| definition.not_applicable()) {
-                Some(reason) => tracing::info!("{name} has no effect: {reason}"),
-                None => idle.push(name),
-            }
-        }
-        if !idle.is_empty() {
-            tracing::warn!(configs = idle.join(", "), "these configs are accepted and have no effect yet");
-        }
+
+        warn_of_configs_without_effect(config, set);
         Ok(settings)
     }
 
     /// Checks each value, and the rules between them.
-    fn validate(mut given: Properties, by_itself: bool) -> Result<Self, SettingsError> {
+    fn validate(mut given: Properties, is_single_node: bool) -> Result<Self, SettingsError> {
         let http = take_prefixed(&mut given, "ottla.http.");
         let registry = RegistrySettings::take(&mut given);
         balancer::configure(&given)?;
         let config = NodeConfig::parse(given)?;
-        Ok(Self { config, by_itself, http, services: Plan::default(), registry, handles_signals: true })
+        Ok(Self { config, is_single_node, http, services: Plan::default(), registry, handles_signals: true })
+    }
+}
+
+/// Logs the configs that the user has `set` and that Ottla accepts without acting on them.
+fn warn_of_configs_without_effect(config: &NodeConfig, set: &BTreeSet<String>) {
+    let mut not_implemented = Vec::new();
+    for name in config.set_without_effect().into_iter().filter(|name| set.contains(*name)) {
+        match base::config::BROKER.get(name).and_then(|definition| definition.not_applicable()) {
+            Some(reason) => tracing::info!("{name} has no effect: {reason}"),
+            None => not_implemented.push(name),
+        }
+    }
+
+    if !not_implemented.is_empty() {
+        tracing::warn!(
+            configs = not_implemented.join(", "),
+            "these configs are accepted and have no effect yet"
+        );
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Returns the text of a file there. A [portable](base::platform) process has none.
+/// Returns the text of a file below `/proc` or `/sys`. Returns `None` in a [portable](base::platform) process.
 pub fn read(path: impl AsRef<Path>) -> Option<String> {
     if base::platform::is_portable() { None } else { std::fs::read_to_string(path).ok() }
 }

@@ -16,23 +16,26 @@ use crate::error::CommandError;
 /// # Errors
 /// The configuration cannot be read, or the log file or the process cannot be created.
 pub fn start_daemon(server: &ServerArguments) -> Result<(), CommandError> {
+    // An unreadable file is reported here, since the daemon's errors go only to its log.
     if let Some(file) = &server.file {
         crate::node::read(Path::new(file))?;
     }
+
     let directory = PathBuf::from(std::env::var_os("LOG_DIR").unwrap_or_else(|| "logs".into()));
     let path = directory.join("kafkaServer.out");
-    let log = std::fs::create_dir_all(&directory)
+    let (stdout, stderr) = std::fs::create_dir_all(&directory)
         .and_then(|()| std::fs::File::options().create(true).append(true).open(&path))
         .and_then(|log| Ok((log.try_clone()?, log)))
         .map_err(|source| CommandError::DaemonLog { path, source })?;
+
     let spawned = std::env::current_exe().and_then(|program| {
         process::Command::new(program)
             .arg("kafka-server-start")
             .args(&server.file)
             .args(server.overrides.iter().flat_map(|setting| ["--override", setting]))
             .stdin(Stdio::null())
-            .stdout(log.0)
-            .stderr(log.1)
+            .stdout(stdout)
+            .stderr(stderr)
             .process_group(0)
             .spawn()
     });
@@ -44,14 +47,15 @@ pub fn start_daemon(server: &ServerArguments) -> Result<(), CommandError> {
 /// # Errors
 /// There is no such node, or it cannot be signaled.
 pub fn stop(filter: &StopArguments) -> Result<(), CommandError> {
-    let own = executable(Path::new("/proc/self")).ok_or(CommandError::NoProcessList)?;
+    let own_executable = executable(Path::new("/proc/self")).ok_or(CommandError::NoProcessList)?;
+
     let mut has_stopped = false;
     for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?)) else {
             continue;
         };
         let process = entry.path();
-        if executable(&process).as_ref() == Some(&own)
+        if executable(&process).as_ref() == Some(&own_executable)
             && let Ok(Command::Server(server)) = Command::parse(&read_list(&process.join("cmdline")))
             && matches(filter, &configuration(&process, &server))
         {
@@ -60,6 +64,7 @@ pub fn stop(filter: &StopArguments) -> Result<(), CommandError> {
             has_stopped = true;
         }
     }
+
     if has_stopped { Ok(()) } else { Err(CommandError::NothingToStop) }
 }
 
@@ -92,17 +97,20 @@ fn configuration(process: &Path, server: &ServerArguments) -> Properties {
         // A node with invalid variables would not be running.
         let _ = variables.apply(&mut given, &mut Vec::new());
     }
+
     given.extend(server.overrides.iter().filter_map(|setting| properties::parse_override(setting).ok()));
     base::config::NodeConfig::complete(given).0
 }
 
-/// As in Kafka, the node id takes precedence, and the roles must match as a whole.
+/// Returns whether a node with the configs `given` is one to stop. As in Kafka, the node id takes precedence, and the
+/// roles must match as a whole.
 fn matches(filter: &StopArguments, given: &Properties) -> bool {
     let roles = |text: &str| {
         let mut roles: Vec<_> = text.split(',').map(|role| role.trim().to_owned()).collect();
         roles.sort();
         roles
     };
+
     match (&filter.node_id, &filter.process_role) {
         (Some(id), _) => given.get("node.id").or(given.get("broker.id")).is_some_and(|own| own.trim() == id),
         (None, Some(wanted)) => given.get("process.roles").is_some_and(|own| roles(own) == roles(wanted)),

@@ -45,15 +45,16 @@ pub struct Kind {
     name: &'static str,
     title: &'static str,
     port: u16,
-    /// The prefix of the settings of its Kafka clients.
+    /// The prefix of the settings of the service's Kafka clients.
     client_prefix: &'static str,
-    /// Returns the settings of its listeners.
+    /// Returns the settings of the service's listeners.
     access: fn(&Properties) -> Result<Settings, ServiceError>,
-    /// Whether it logs in to Kafka with the credentials of its users, so that the node need not check them.
+    /// Whether the service logs in to Kafka with the credentials of its users, so that the node need not check them.
     acts_as_user: bool,
-    /// Its part of the services' memory, relative to the others. It may use more while they use less.
+    /// The service's share of the memory of all services, relative to the others. A service may use more while the
+    /// others use less.
     memory_weight: u64,
-    /// Returns the only paths that its process may change, or `None` for all.
+    /// Returns the only paths that the service's process may change, or `None` if it may change all.
     #[cfg_attr(
         all(feature = "services", not(target_os = "linux")),
         expect(dead_code, reason = "it needs Landlock")
@@ -69,10 +70,10 @@ impl Kind {
     }
 }
 
-/// Checks a service's properties, without contacting the cluster.
+/// Checks a service's properties and builds the service, without contacting the cluster.
 type Build = fn(&Context, Properties, Access) -> Result<Box<dyn Service>, ServiceError>;
 
-/// In start order: each may use those before it.
+/// All services in the order in which they start. Each may use those before it.
 #[cfg(feature = "services")]
 const KINDS: [&Kind; 5] = [&registry::KIND, &connect::KIND, &sql::KIND, &web::PROXY, &web::CONSOLE];
 #[cfg(not(feature = "services"))]
@@ -84,7 +85,7 @@ pub const SERVICE_COUNT: u16 = KINDS.len() as u16;
 /// Where the services listen whose `listeners` are not set.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct DefaultAddresses {
-    /// In place of 127.0.0.1.
+    /// The host to listen on in place of 127.0.0.1.
     pub host: Option<String>,
     /// The first of [`SERVICE_COUNT`] consecutive ports, in place of the usual ones.
     pub first_port: Option<u16>,
@@ -95,6 +96,7 @@ impl DefaultAddresses {
         format!("{}:{port}", self.host.as_deref().unwrap_or("127.0.0.1"))
     }
 
+    /// Returns the default `HOST:PORT` of a service.
     fn of(&self, kind: &Kind) -> String {
         let index = KINDS.iter().position(|other| other.name == kind.name).expect("it is a service");
         self.with_port(self.first_port.map_or(kind.port, |first| first.saturating_add(index as u16)))
@@ -121,17 +123,17 @@ impl Plan {
     pub fn take(properties: &mut Properties, all_by_default: bool) -> Result<Self, SettingsError> {
         #[cfg(not(feature = "services"))]
         crate::without_services::refuse_settings(properties)?;
-        let named = properties
+        let enabled = properties
             .remove("ottla.services")
             .unwrap_or_else(|| if all_by_default { "all" } else { "" }.to_owned())
             .to_lowercase();
-        let named: Vec<_> =
-            named.split(',').map(str::trim).filter(|name| !["", "none"].contains(name)).collect();
-        if let Some(name) =
-            named.iter().find(|name| **name != "all" && KINDS.iter().all(|kind| kind.name != **name))
-        {
+        let enabled: Vec<_> =
+            enabled.split(',').map(str::trim).filter(|name| !["", "none"].contains(name)).collect();
+        let is_known = |name: &str| name == "all" || KINDS.iter().any(|kind| kind.name == name);
+        if let Some(name) = enabled.iter().find(|name| !is_known(name)) {
             return Err(SettingsError::UnknownService((*name).to_owned()));
         }
+
         let mut plan = Self {
             limits: Limits::parse(take_prefixed(properties, Limits::PREFIX))?,
             opens_postgres: all_by_default,
@@ -139,10 +141,10 @@ impl Plan {
         };
         for kind in KINDS {
             let prefix = format!("ottla.{}.", kind.name);
-            let own = take_prefixed(properties, &prefix);
-            if named.contains(&kind.name) || named.contains(&"all") {
-                plan.services.push((kind, own));
-            } else if !own.is_empty() {
+            let service_properties = take_prefixed(properties, &prefix);
+            if enabled.contains(&kind.name) || enabled.contains(&"all") {
+                plan.services.push((kind, service_properties));
+            } else if !service_properties.is_empty() {
                 tracing::warn!("{prefix}* has no effect: ottla.services does not name {}", kind.name);
             }
         }
@@ -157,7 +159,7 @@ impl Plan {
     /// Warns if clients of the broker at this address can create connectors, by writing to the topic of their configs.
     pub(crate) fn warn_of_open_broker(&self, host: &str, context: &Context) {
         let has_connect = self.services.iter().any(|(kind, _)| kind.name == "connect");
-        // With `--services-host`, the services warn of themselves.
+        // With `--services-host`, `Services::start` gives a warning of its own.
         if has_connect && context.users.is_none() && self.addresses.host.is_none() {
             tracing::warn!(
                 "the broker listens on {host}: without a login, any client can start a connector that reads and writes this node's files"
@@ -169,7 +171,7 @@ impl Plan {
     #[cfg(feature = "services")]
     pub fn add_connect(&mut self, properties: Properties) {
         match self.services.iter_mut().find(|(kind, _)| kind.name == connect::KIND.name) {
-            Some((_, own)) => own.extend(properties),
+            Some((_, existing)) => existing.extend(properties),
             None => self.services.push((&connect::KIND, properties)),
         }
     }
@@ -181,8 +183,8 @@ pub fn take_prefixed(properties: &mut Properties, prefix: &str) -> Properties {
     taken.map(|(name, value)| (name[prefix.len()..].to_owned(), value)).collect()
 }
 
-/// Whether the service can run without giving its users another principal's permissions. Its own `login` or
-/// `security.protocol` decides.
+/// Whether a service can run without giving its users another principal's permissions. A service whose `own` settings
+/// have `login` or `security.protocol` is left to decide that itself.
 fn can_identify_users(context: &Context, own: &Properties) -> bool {
     let protocol = context.user_client.get("security.protocol").map_or("PLAINTEXT", |name| name.trim());
     ["login", "security.protocol", "client.security.protocol"].iter().any(|name| own.contains_key(*name))
@@ -235,7 +237,7 @@ pub struct Context {
     pub monitor: Arc<Monitor>,
     /// Connect's files are in this directory, and SQL's state beside it.
     data: PathBuf,
-    /// Whether these are the only services of its cluster.
+    /// Whether these are the only services of the cluster.
     is_only: bool,
     transient_connectors: bool,
     opens_postgres: bool,
@@ -251,7 +253,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// `data` is a list of log directories.
+    /// Creates the context of a cluster without security. `data` is a list of log directories, of which the first
+    /// counts.
     pub fn new(bootstrap_servers: &str, data: &str, is_only: bool) -> Self {
         Self {
             client: [("bootstrap.servers".to_owned(), bootstrap_servers.to_owned())].into(),
@@ -319,17 +322,19 @@ impl Context {
         Access::load(&settings, self.users.clone(), client)
     }
 
-    /// Returns the rules of a service's listeners, before any is bound.
+    /// Returns the access rules of a service's listeners, before any is bound.
     fn rules(&self, kind: &Kind, properties: &Properties) -> Result<Access, ServiceError> {
         let mut properties = properties.clone();
         let is_default = properties.remove("listeners").is_none() && self.addresses.host.is_none();
         let client = take_client(self, &mut properties.clone(), kind.client_prefix)?;
+
         let rules = Self { users: self.users.clone().filter(|_| !kind.acts_as_user), ..self.clone() };
         let access = rules.access((kind.access)(&properties)?, &client)?;
         Ok(access.local_names_only(is_default))
     }
 
-    /// Builds a service whose listeners are bound.
+    /// Builds a service whose listeners are bound. The settings of the listeners are removed, except those that its
+    /// Kafka clients read too.
     fn build(
         &self,
         kind: &Kind,
@@ -352,6 +357,7 @@ impl Context {
     ) -> Result<(TcpListener, Box<dyn Service>), ServiceError> {
         let configured = properties.get("listeners").map(String::as_str);
         let mut access = self.rules(kind, &properties).map_err(|error| kind.failure(error))?;
+
         let listener = match access.listen(configured.unwrap_or(&self.addresses.of(kind))) {
             Err(error @ security::Error::Unavailable(_)) if configured.is_none() => {
                 let message = format!("{} uses another port: {error}", kind.title);
@@ -362,11 +368,13 @@ impl Context {
             bound => bound,
         };
         let listener = listener.map_err(|error| kind.failure(error))?;
+
         let private = if self.has_companions && !kind.acts_as_user {
             access.listen_privately().map_err(|error| kind.failure(error))?
         } else {
             None
         };
+
         let address = listener.local_addr().map_err(|error| kind.failure(error))?;
         let has_own_key =
             properties.keys().any(|name| name.contains("ssl.keystore.") && !name.starts_with("kafkastore."));
@@ -375,6 +383,7 @@ impl Context {
         });
         let [name, title, scheme] = [kind.name, kind.title, access.scheme()].map(str::to_owned);
         self.bound.push(Bound { name, title, scheme, address, host, private });
+
         #[cfg(feature = "analytics")]
         if kind.name == sql::KIND.name {
             access = sql::bind_postgres(self, &properties, access).map_err(|error| kind.failure(error))?;
@@ -388,7 +397,9 @@ fn https_host(listeners: &str, bound: IpAddr, advertised: Option<&str>) -> Optio
     let first = listeners.split(',').map(str::trim).find(|url| !url.is_empty())?;
     let leads_here = |host: &&str| {
         bound.is_unspecified()
-            || (*host, 0).to_socket_addrs().is_ok_and(|mut all| all.any(|one| one.ip() == bound))
+            || (*host, 0)
+                .to_socket_addrs()
+                .is_ok_and(|mut addresses| addresses.any(|address| address.ip() == bound))
     };
     let named = Url::parse(first).ok().and_then(|url| url.domain().map(str::to_owned));
     named.or_else(|| advertised.filter(leads_here).map(str::to_owned))
@@ -396,13 +407,13 @@ fn https_host(listeners: &str, bound: IpAddr, advertised: Option<&str>) -> Optio
 
 /// Running services. Dropping them stops them.
 pub struct Services {
-    /// Where they are.
+    /// The addresses of the services, and the cluster that they use.
     pub context: Context,
     supervisors: Vec<Supervisor>,
 }
 
 impl Services {
-    /// Binds their ports. Each starts on first use, or at once if it has stored work.
+    /// Binds the ports of the planned services. Each starts on first use, or at once if it has stored work.
     ///
     /// # Errors
     /// An invalid setting, or a configured address that cannot be bound.
@@ -416,6 +427,7 @@ impl Services {
             },
             supervisors: Vec::new(),
         };
+
         if let Some(host) = &services.context.addresses.host {
             if plan.services.is_empty() {
                 tracing::warn!("--services-host has no effect: no service runs here");
@@ -425,6 +437,7 @@ impl Services {
                 );
             }
         }
+
         if plan.services.is_empty() {
             plan.limits.warn_of_no_effect();
             if cfg!(feature = "services") {
@@ -434,6 +447,7 @@ impl Services {
             }
             return Ok(services);
         }
+
         let directory_lock = services.context.broker.and_then(|_| lock_directory(&services.context.data));
         services.context.monitor.set_memory_limit(plan.limits.memory());
         for (kind, properties) in plan.services {
@@ -444,6 +458,7 @@ impl Services {
                 );
                 continue;
             }
+
             let (listener, service) = services.context.prepare(kind, properties.clone())?;
             let child =
                 ChildProcess::new(kind, &services.context, properties, plan.limits, directory_lock.clone());
@@ -455,7 +470,7 @@ impl Services {
         Ok(services)
     }
 
-    /// Prints a line with the address of each.
+    /// Prints a line with the address of each service.
     pub fn print_addresses(&self) {
         use std::io::Write;
         for Bound { title, scheme, address, .. } in &self.context.bound {
@@ -487,6 +502,8 @@ impl commands::cluster::Services for Services {
 impl Drop for Services {
     fn drop(&mut self) {
         self.context.monitor.begin_stop();
+
+        // The services stop in reverse order, because each may use those that started before it.
         while self.supervisors.pop().is_some() {}
     }
 }
@@ -501,12 +518,14 @@ pub fn beside_cluster(
 ) -> Result<Box<dyn commands::cluster::Services>, ServiceError> {
     crate::node::logging::start();
     crate::node::logging::follow(&[("root", "WARN"), ("client", "ERROR")].into());
+
     let mut context = Context::new(servers, &directory.join("services").to_string_lossy(), true);
     if let Some(file) = kafka_tools::cluster::admin_file(directory) {
         context.client = crate::node::read(file.as_ref())?.into_iter().chain(context.client).collect();
         context.user_client = without_credentials(context.client.clone());
         context.users = Some(kafka_users(&context)?);
     }
+
     let services = Services::start(Plan::take(&mut Properties::new(), true)?, context)?;
     services.print_addresses();
     Ok(Box::new(services))
@@ -532,7 +551,7 @@ pub fn without_credentials(mut client: Properties) -> Properties {
     client
 }
 
-/// Retries until the cluster responds.
+/// Returns whether a topic exists. Retries until the cluster responds.
 async fn topic_exists(client: &Secured, topic: &str) -> bool {
     loop {
         match async { client.clone().admin().await?.list_topics(true).await }.await {
@@ -555,10 +574,12 @@ fn take_client(
         name: name.to_owned(),
         source: error.into(),
     };
+
     let mut client = Secured::from(ClientOptions::new(""));
     for (name, value) in &context.client {
         client.set(name, value).map_err(|error| rejected(name, error))?;
     }
+
     for (name, value) in properties.clone() {
         let Some(key) = name.strip_prefix(prefix) else { continue };
         let value = if key == "bootstrap.servers" { without_protocols(&value) } else { value };
@@ -566,6 +587,7 @@ fn take_client(
             properties.remove(&name);
         }
     }
+
     for (name, value) in
         properties.iter().filter_map(|(name, value)| Some((name.strip_prefix("ksql.streams.")?, value)))
     {

@@ -2,7 +2,6 @@
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
-
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -45,7 +44,7 @@ fn command(arguments: &[String]) -> ExitCode {
             Ok(true)
         }
         [word, rest @ ..] if word == "server" => crate::services::standalone::sql(rest).map(|()| true),
-        arguments => ask(arguments),
+        arguments => run_prompt(arguments),
     };
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
@@ -57,12 +56,14 @@ fn command(arguments: &[String]) -> ExitCode {
     }
 }
 
+/// Returns whether something accepts connections at an `IP:PORT`.
 pub fn listens(address: &str) -> bool {
     address
         .parse::<SocketAddr>()
         .is_ok_and(|address| TcpStream::connect_timeout(&address, Duration::from_millis(300)).is_ok())
 }
 
+/// Builds a runtime whose stacks are large enough for SQL.
 pub fn runtime() -> Result<tokio::runtime::Runtime, StartError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -72,9 +73,9 @@ pub fn runtime() -> Result<tokio::runtime::Runtime, StartError> {
     runtime.map_err(StartError::spawning("threads"))
 }
 
-/// `ottla demo shop [SERVER]`.
+/// Runs `ottla demo shop [SERVER]`.
 pub fn shop(arguments: &[String]) -> ExitCode {
-    let keeps = arguments.iter().any(|argument| argument == "--keep");
+    let keeps_running = arguments.iter().any(|argument| argument == "--keep");
     let arguments: Vec<_> = arguments.iter().filter(|argument| *argument != "--keep").cloned().collect();
     if arguments.len() > 1 || arguments.iter().any(|argument| argument.starts_with('-')) {
         println!(
@@ -84,14 +85,16 @@ pub fn shop(arguments: &[String]) -> ExitCode {
         );
         return ExitCode::from(u8::from(arguments != ["--help"]));
     }
+
     let hold = async {
-        if keeps {
+        if keeps_running {
             println!("The demo keeps running for the console. Ctrl-C ends it.");
             kafka_tools::connect::told_to_end().await;
         }
     };
+
     let server = arguments.first().cloned().or_else(|| commands::local_service(operations::Service::Sql));
-    match with_server(server, keeps, async |server: &str| prompt::shop_until(server, hold).await) {
+    match with_server(server, keeps_running, async |server: &str| prompt::shop_until(server, hold).await) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -101,7 +104,7 @@ pub fn shop(arguments: &[String]) -> ExitCode {
     }
 }
 
-fn ask(arguments: &[String]) -> Result<bool, CommandError> {
+fn run_prompt(arguments: &[String]) -> Result<bool, CommandError> {
     let mut arguments = arguments.to_vec();
     let connection = commands::SqlConnection::take(&mut arguments);
     let arguments = Arguments::parse(&arguments).map_err(UsageError::Sql)?;
@@ -114,21 +117,17 @@ fn ask(arguments: &[String]) -> Result<bool, CommandError> {
 fn with_server(
     server: Option<String>,
     prints_addresses: bool,
-    does: impl AsyncFnOnce(&str) -> bool,
+    action: impl AsyncFnOnce(&str) -> bool,
 ) -> Result<bool, CommandError> {
     let runtime = runtime()?;
     if let Some(server) = server {
-        return Ok(runtime.block_on(does(&server)));
+        return Ok(runtime.block_on(action(&server)));
     }
+
     let (node, services) = if listens(KAFKA) {
-        let plan = Plan::take(
-            &mut [(
-                "ottla.services".to_owned(),
-                if prints_addresses { "registry,sql,console" } else { "registry,sql" }.to_owned(),
-            )]
-            .into(),
-            false,
-        )?;
+        let names = if prints_addresses { "registry,sql,console" } else { "registry,sql" };
+        let mut properties = [("ottla.services".to_owned(), names.to_owned())].into();
+        let plan = Plan::take(&mut properties, false)?;
         (None, Services::start(plan, Context::new(KAFKA, DATA, false))?)
     } else {
         start_with_services(Settings { handles_signals: false, ..Settings::of(&ServerArguments::default())? })
@@ -137,7 +136,10 @@ fn with_server(
     if prints_addresses {
         services.print_addresses();
     }
-    let outcome = Ok(runtime.block_on(does(&services.context.url("sql").expect("it is in the plan"))));
+
+    let outcome = Ok(runtime.block_on(action(&services.context.url("sql").expect("it is in the plan"))));
+
+    // The services stop before the node that they use.
     drop(services);
     runtime.shutdown_timeout(Duration::from_secs(5));
     if let Some(node) = node {

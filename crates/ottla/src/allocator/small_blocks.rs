@@ -1,7 +1,8 @@
 //! Small blocks from mimalloc, for the processes of Connect and SQL. A record there is a tree of a dozen blocks, and a batch frees
 //! thousands at once, which costs glibc a quarter of the CPU time. A broker gains nothing, and keeps one heap.
 //!
-//! Blocks from before [`enable`] stay with the system's allocator, so the address decides who frees one.
+//! Blocks that were allocated before [`enable`] stay with the system's allocator, so a block's address decides which
+//! allocator frees it.
 
 use std::alloc::Layout;
 
@@ -46,7 +47,7 @@ pub(super) fn allocate(layout: Layout) -> *mut u8 {
 
 #[inline]
 pub(super) fn contains(pointer: *const u8) -> bool {
-    // SAFETY: it accepts any address.
+    // SAFETY: the function accepts any address.
     unsafe { mi_any_heap_contains(pointer.cast()) }
 }
 
@@ -57,10 +58,10 @@ pub(super) unsafe fn free(pointer: *mut u8) {
     unsafe { mi_free(pointer.cast()) }
 }
 
-/// Returns the pages without a block to the kernel.
+/// Returns mimalloc's empty pages to the kernel.
 pub fn release_free_memory() {
     if is_enabled() {
-        // SAFETY: it has no preconditions.
+        // SAFETY: the function has no preconditions.
         unsafe { mi_collect(true) }
     }
 }

@@ -27,17 +27,17 @@ Options:
 /// The options of `ottla --ephemeral`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EphemeralArguments {
-    /// `--nodes`.
+    /// `--nodes`: the number of nodes.
     pub nodes: u16,
-    /// `--override` arguments, in order.
+    /// The `--override` arguments, in order.
     pub overrides: Vec<String>,
-    /// `--topic`.
+    /// `--topic`: the topics to create.
     pub topics: Vec<InitialTopic>,
-    /// `--env`.
+    /// `--env`: further variables in which the command gets the brokers' addresses.
     pub address_variables: Vec<String>,
-    /// `--secure`.
+    /// `--secure`: whether TLS, SASL and ACLs are on.
     pub is_secure: bool,
-    /// `--default-ports`.
+    /// `--default-ports`: whether the cluster listens on the usual ports instead of free ones.
     pub has_default_ports: bool,
     /// The number of words after `--`. The command gets them as they were given, also if they are not UTF-8.
     pub command_words: usize,

@@ -14,7 +14,7 @@ const DEFAULT_PASSWORD: &str = "bitnami";
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 
-/// Each can also be given as a file, with the suffix `_FILE`.
+/// Bitnami's variables that are not configs. Each can also be given as a file, with the suffix `_FILE`.
 pub(super) const VARIABLES: [&str; 14] = [
     "KAFKA_CERTIFICATE_PASSWORD",
     "KAFKA_CLIENT_LISTENER_NAME",
@@ -88,6 +88,7 @@ pub(super) fn add_tls(
     if tls_listeners.is_empty() {
         return Ok(());
     }
+
     let kind = variables.get("KAFKA_TLS_TYPE").unwrap_or("JKS").to_lowercase();
     if kind != "jks" && kind != "pem" {
         return Err(EnvironmentError::InvalidTlsType(kind));
@@ -96,6 +97,7 @@ pub(super) fn add_tls(
         mounted_file(variables, &format!("certs/{name}"), files)
             .ok_or_else(|| EnvironmentError::MissingCertificate(name.to_owned()))
     };
+
     if !given.keys().any(|key| key.ends_with("ssl.keystore.location") || key.ends_with("ssl.keystore.key")) {
         let keystore = find(&format!("kafka.keystore.{kind}"))?;
         if kind == "pem" {
@@ -111,6 +113,7 @@ pub(super) fn add_tls(
             set_default(given, "ssl.keystore.location", &keystore);
         }
     }
+
     if !given
         .keys()
         .any(|key| key.ends_with("truststore.location") || key.ends_with("truststore.certificates"))
@@ -121,6 +124,7 @@ pub(super) fn add_tls(
         };
         set_default(given, "ssl.truststore.location", &truststore);
     }
+
     if let Some(password) = variables.get("KAFKA_CERTIFICATE_PASSWORD") {
         set_default(given, "ssl.key.password", password);
         if kind == "jks" {
@@ -128,6 +132,7 @@ pub(super) fn add_tls(
             set_default(given, "ssl.truststore.password", password);
         }
     }
+
     let without_sasl = listeners::with_protocol(given, |protocol| protocol == SecurityProtocol::Ssl);
     let default = (!without_sasl.is_empty()).then_some("required");
     if let Some(mode) = variables.get("KAFKA_TLS_CLIENT_AUTH").or(default) {
@@ -149,10 +154,12 @@ pub(super) fn add_sasl(
     warnings: &mut Vec<String>,
 ) -> Result<Vec<ScramUser>, EnvironmentError> {
     let sasl_listeners = listeners::with_protocol(given, SecurityProtocol::has_sasl);
-    let has_own_jaas_file = variables.get("KAFKA_OPTS").is_some_and(|it| it.contains(jaas::FILE_PROPERTY));
+    let has_own_jaas_file =
+        variables.get("KAFKA_OPTS").is_some_and(|options| options.contains(jaas::FILE_PROPERTY));
     if sasl_listeners.is_empty() {
         return Ok(Vec::new());
     }
+
     set_default(given, "sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
     let jaas_file = mounted_file(variables, "kafka_jaas.conf", files);
     let has_clients = variables.get("KAFKA_CLIENT_USERS").is_some();
@@ -161,13 +168,12 @@ pub(super) fn add_sasl(
         let prefix = format!("listener.name.{}", listener.to_lowercase());
         let role = Role::of(&listener, given);
         for mechanism in mechanisms(given, &prefix, role) {
-            let (key, hash) = (
-                format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase()),
-                Hash::from_name(&mechanism),
-            );
+            let key = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
+            let hash = Hash::from_name(&mechanism);
             if hash.is_none() && mechanism != "PLAIN" {
                 continue;
             }
+
             let module = if hash.is_some() { SCRAM_MODULE } else { PLAIN_MODULE };
             if let Some(path) = jaas_file.as_ref().filter(|_| !has_own_jaas_file) {
                 set_default(given, &key, &mounted_entry(path, &listener, module, files)?);
@@ -176,10 +182,12 @@ pub(super) fn add_sasl(
             if (given.contains_key(&key) || has_own_jaas_file) && !has_clients {
                 continue;
             }
+
             let (own, clients) = (role.login(variables), role.clients(variables)?);
-            // A SCRAM credential is valid on every listener, so the nodes' login gets one only if they use it.
-            let is_needed =
-                hash.is_none() || role.mechanism(given).is_some_and(|it| it.eq_ignore_ascii_case(&mechanism));
+            // A SCRAM credential is valid on every listener, so the nodes' own login gets a credential only for the
+            // mechanism that they use.
+            let is_needed = hash.is_none()
+                || role.mechanism(given).is_some_and(|used| used.eq_ignore_ascii_case(&mechanism));
             let users: Vec<_> = clients.into_iter().chain(own.clone().filter(|_| is_needed)).collect();
             if hash.is_none() && (given.contains_key(&key) || has_own_jaas_file) {
                 warnings.push(format!(
@@ -187,6 +195,7 @@ pub(super) fn add_sasl(
                 ));
                 continue;
             }
+
             if !has_own_jaas_file {
                 set_default(
                     given,
@@ -194,6 +203,7 @@ pub(super) fn add_sasl(
                     &entry(module, own.as_ref(), if hash.is_some() { &[] } else { &users }),
                 );
             }
+
             for (name, password) in users {
                 let variable = match role {
                     Role::Controller => "KAFKA_CONTROLLER_PASSWORD",
@@ -255,6 +265,7 @@ impl Role {
         Some((user.to_owned(), password.to_owned()))
     }
 
+    /// Returns the client logins that the listener accepts.
     fn clients(self, variables: &Variables) -> Result<Vec<Login>, EnvironmentError> {
         if self == Self::Controller {
             return Ok(Vec::new());
@@ -292,6 +303,7 @@ fn mechanisms(given: &mut Properties, prefix: &str, role: Role) -> Vec<String> {
     enabled(given)
 }
 
+/// Renders a JAAS entry with the login that this node uses, and the PLAIN users that it accepts.
 fn entry(module: &str, own: Option<&Login>, users: &[Login]) -> String {
     let own = own.into_iter().flat_map(|(name, password)| {
         [("username".to_owned(), name.clone()), ("password".to_owned(), password.clone())]
@@ -311,7 +323,10 @@ fn mounted_entry(
     let own = sections.remove(&format!("{}.KafkaServer", listener.to_lowercase()));
     let modules = own.or_else(|| sections.remove("KafkaServer"));
     let modules = modules.ok_or_else(|| EnvironmentError::NoJaasSection(path.to_owned()))?;
-    Ok(render(module, modules.into_iter().filter(|it| it.class == module).flat_map(|it| it.options)))
+    Ok(render(
+        module,
+        modules.into_iter().filter(|entry| entry.class == module).flat_map(|entry| entry.options),
+    ))
 }
 
 fn render(module: &str, options: impl Iterator<Item = (String, String)>) -> String {

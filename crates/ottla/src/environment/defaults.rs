@@ -21,6 +21,7 @@ pub(super) fn add_listeners(given: &mut Properties, in_container: bool, is_bitna
         }
         set_default(given, "listeners", "PLAINTEXT://:9092");
     }
+
     let names = listeners::names(given);
     if is_bitnami
         && names.iter().any(|name| name == "INTERNAL")
@@ -29,12 +30,14 @@ pub(super) fn add_listeners(given: &mut Properties, in_container: bool, is_bitna
     {
         set_default(given, "inter.broker.listener.name", "INTERNAL");
     }
+
     if has_roles || given.contains_key("listeners") {
         set_default(given, "controller.listener.names", "CONTROLLER");
     }
     if has_roles || !given.contains_key("listeners") || controller_port(given).is_some() {
         return;
     }
+
     let protocols = SecurityProtocol::ALL.map(|protocol| format!("{0}:{0}", protocol.name()));
     set_default(given, "listener.security.protocol.map", &protocols.join(","));
     let taken = listeners::entries(given, "listeners");
@@ -45,9 +48,10 @@ pub(super) fn add_listeners(given: &mut Properties, in_container: bool, is_bitna
 
 /// Advertises the host name for TLS listeners that name no host. The default, an IP address, is rarely in a certificate.
 pub(super) fn add_tls_host(given: &mut Properties, host_name: &str) {
-    let (tls, controllers) =
-        (listeners::with_protocol(given, SecurityProtocol::has_tls), listeners::controller_names(given));
+    let tls = listeners::with_protocol(given, SecurityProtocol::has_tls);
+    let controllers = listeners::controller_names(given);
     let is_advertised = given.contains_key("advertised.listeners");
+
     let (mut entries, mut has_changed) = (Vec::new(), false);
     for entry in list(given, if is_advertised { "advertised.listeners" } else { "listeners" }) {
         let Some((name, address)) = entry.split_once("://") else { return };
@@ -63,12 +67,14 @@ pub(super) fn add_tls_host(given: &mut Properties, host_name: &str) {
             None => entries.push(entry.to_owned()),
         }
     }
+
     if has_changed {
         given.insert("advertised.listeners".to_owned(), entries.join(","));
     }
 }
 
-/// Names the controllers if the user has not: the initial controllers, or else this node.
+/// Sets the quorum's bootstrap servers unless the user has named the controllers: the initial controllers, or else
+/// this node.
 pub(super) fn add_quorum(given: &mut Properties, initial_controllers: &[Voter]) {
     if given.contains_key("controller.quorum.voters") {
         return;
@@ -80,6 +86,7 @@ pub(super) fn add_quorum(given: &mut Properties, initial_controllers: &[Voter]) 
             false => format!("{}:{}", endpoint.host, endpoint.port),
         })
         .collect();
+
     if servers.is_empty() {
         servers.extend(controller_port(given).map(|port| format!("127.0.0.1:{port}")));
     }
@@ -96,6 +103,7 @@ pub(super) fn add_replication(given: &mut Properties, is_bitnami: bool) {
     if !is_bitnami && !is_single_node {
         return;
     }
+
     set_default(given, "offsets.topic.replication.factor", "1");
     for topic in ["transaction.state.log", "share.coordinator.state.topic"] {
         let factor = format!("{topic}.replication.factor");
@@ -113,12 +121,14 @@ pub(super) fn add_log_dir(given: &mut Properties, is_bitnami: bool, files: &dyn 
     if given.contains_key("log.dir") {
         return;
     }
+
     let mounts = files.read("/proc/self/mounts").unwrap_or_default();
     let mounts = String::from_utf8_lossy(&mounts);
     let is_mounted = |data: &str, volume: &str| {
         let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
         points.any(|point| point.starts_with(volume) && Path::new(data).starts_with(point))
     };
+
     let data = if is_mounted(BITNAMI, "/bitnami") {
         BITNAMI
     } else if is_mounted(APACHE, "/var/lib/kafka") {

@@ -24,7 +24,7 @@ const KRAFT_VERSIONS: (i16, i16) = (0, 1);
 
 /// What the environment says about formatting.
 pub(super) struct FormatOptions {
-    /// The variable and its value.
+    /// The variable that sets the cluster id, and its value.
     pub cluster_id: Option<(&'static str, String)>,
     /// Whether the user set `process.roles`. Otherwise the node is a cluster of its own.
     pub has_roles: bool,
@@ -54,20 +54,26 @@ pub(super) fn parse_controllers(text: &str) -> Result<Vec<Voter>, EnvironmentErr
     entries.map(|entry| parse(entry).ok_or_else(|| invalid(entry))).collect()
 }
 
+/// Formats the node's directories, unless one of them is formatted already.
 pub(super) fn prepare(options: &FormatOptions, config: &NodeConfig) -> Result<(), FormatError> {
-    // The metadata directory comes first: after an interruption, the node formats the others by itself.
+    // The metadata directory comes first, because after an interruption the node formats the other directories by
+    // itself.
     let metadata_dir = PathBuf::from(&config.metadata_log_dir);
     let others = config.log_dirs.iter().map(PathBuf::from).filter(|path| *path != metadata_dir);
     let directories: Vec<_> = [metadata_dir.clone()].into_iter().chain(others).collect();
+
     check_writable(&metadata_dir)?;
     if is_formatted(options, &directories)? {
         return Ok(());
     }
+
+    // All checks come before the first write.
     let voters = initial_voters(options, config)?;
     for path in &directories {
         check_writable(path)?;
         check_new(path)?;
     }
+
     let cluster_id = match &options.cluster_id {
         Some((_, id)) => id.clone(),
         None if options.has_roles => DEFAULT_CLUSTER_ID.to_owned(),
@@ -77,6 +83,7 @@ pub(super) fn prepare(options: &FormatOptions, config: &NodeConfig) -> Result<()
         let salt = Credential::random_salt();
         credential_record(name, *hash, Credential::from_password(*hash, password, &salt, *ITERATIONS.start()))
     });
+
     let format = Format {
         cluster_id,
         node_id: config.node_id,
@@ -142,6 +149,7 @@ fn check_new(path: &Path) -> Result<(), FormatError> {
     Ok(())
 }
 
+/// Returns the voters with which a new node is formatted.
 fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<InitialVoters, FormatError> {
     if !config.voters.is_empty() {
         return match options.initial_controllers.is_empty() {
@@ -152,6 +160,7 @@ fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<Initia
     if !config.roles.controller {
         return Ok(InitialVoters::Unknown);
     }
+
     let own = config.controllers_as_told().into_iter().map(|listener| Endpoint {
         name: listener.name,
         host: listener.host.unwrap_or_default(),
@@ -165,6 +174,7 @@ fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<Initia
         }
         return Ok(InitialVoters::These(voters.into_iter().collect()));
     }
+
     if !options.has_roles || founding::is_only_controller(config) {
         if options.has_roles {
             founding::warn(config);

@@ -140,17 +140,17 @@ fn only_a_single_node_gets_single_replicas() {
 
 #[test]
 fn zookeeper_configurations_run_only_for_one_broker() {
-    let one = "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:9093";
+    let base = "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:9093";
     check(
         &format!(
-            "{one} KAFKA_BROKER_ID=1001 KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer"
+            "{base} KAFKA_BROKER_ID=1001 KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer"
         ),
         &[],
         "listeners=PLAINTEXT://0.0.0.0:9093,CONTROLLER://127.0.0.1:9094
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     );
-    check_error(&format!("{one} KAFKA_BROKER_ID=2"), "broker.id is 2");
-    check_error(&format!("{one} KAFKA_DEFAULT_REPLICATION_FACTOR=3"), "default.replication.factor is 3");
+    check_error(&format!("{base} KAFKA_BROKER_ID=2"), "broker.id is 2");
+    check_error(&format!("{base} KAFKA_DEFAULT_REPLICATION_FACTOR=3"), "default.replication.factor is 3");
     check_error("KAFKA_ZOOKEEPER_CONNECT=a:2181,b:2181,c:2181", "controller.quorum.voters=");
 }
 

@@ -81,6 +81,8 @@ impl Variables {
     /// A variable asks for a command to be run.
     pub fn apply(&self, given: &mut Properties, warnings: &mut Vec<String>) -> Result<(), EnvironmentError> {
         let configs = self.configs(warnings);
+
+        // The listeners are set first, because their names are needed to restore the keys of other variables.
         for key in ["listeners", "advertised.listeners", "listener.security.protocol.map"] {
             if let Some((_, value)) = configs.get(key) {
                 given.insert(key.to_owned(), (*value).to_owned());
@@ -88,6 +90,8 @@ impl Variables {
         }
         let listener_names = listeners::names(given);
         let has_zookeeper = configs.contains_key("zookeeper.connect");
+
+        // A default configuration is given one key at a time, to learn whether the node knows that key.
         let mut probe = NodeConfig::parse(NodeConfig::complete(Properties::new()).0)?;
         for (key, (name, value)) in configs {
             let key = restore_listener_name(key, &listener_names);
@@ -98,11 +102,13 @@ impl Variables {
                     variable: variable.to_owned(),
                 });
             }
+
             // Applications use KAFKA_PORT for their own purposes.
             if key == "port" && !has_zookeeper {
                 warnings.push(format!("{name} is ignored; set the port in KAFKA_LISTENERS"));
                 continue;
             }
+
             probe.layers.static_broker = Properties::from([(key.clone(), String::new())]);
             let is_checked_later =
                 key.starts_with("ottla.") || key.starts_with("zookeeper.") || CONVERTED.contains(&&*key);
@@ -148,7 +154,8 @@ impl Variables {
     }
 }
 
-/// `_` is a dot, `__` an underscore and `___` a hyphen.
+/// Turns a variable's name, without its prefix, into a config key: `_` is a dot, `__` an underscore and `___` a
+/// hyphen.
 pub fn key_of(suffix: &str) -> String {
     suffix.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }
@@ -175,11 +182,12 @@ fn is_config(name: &str, value: &str) -> bool {
         || bitnami::is_variable(name))
 }
 
-/// Kubernetes sets these for every Service, such as one named `kafka`.
+/// Returns whether a variable is one that Kubernetes sets for every Service, such as one named `kafka`.
 pub fn is_service_link(name: &str, value: &str) -> bool {
     let is_port_detail = name.split("_PORT_").skip(1).any(|rest| {
         rest.split_once('_').is_some_and(|(port, protocol)| {
-            port.parse::<u16>().is_ok() && ["TCP", "UDP", "SCTP"].iter().any(|it| protocol.starts_with(it))
+            port.parse::<u16>().is_ok()
+                && ["TCP", "UDP", "SCTP"].iter().any(|name| protocol.starts_with(name))
         })
     });
     is_port_detail

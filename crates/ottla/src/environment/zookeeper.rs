@@ -32,7 +32,8 @@ pub(super) fn convert(given: &mut Properties, warnings: &mut Vec<String>) -> Res
     Ok(())
 }
 
-/// Without ZooKeeper, each broker of a cluster would become a healthy-looking cluster of its own.
+/// Refuses a configuration for a ZooKeeper cluster of several brokers. Without ZooKeeper, each broker would become a
+/// healthy-looking cluster of its own.
 ///
 /// # Errors
 /// The configuration is for one of several brokers. The message says how to convert it.
@@ -41,11 +42,13 @@ pub fn refuse_cluster(given: &Properties) -> Result<(), EnvironmentError> {
     Err(EnvironmentError::ZooKeeperCluster { evidence })
 }
 
+/// Returns the setting that shows that a ZooKeeper configuration is for several brokers, if there is one.
 fn evidence_of_cluster(given: &Properties) -> Option<String> {
     let servers = list(given, "zookeeper.connect");
     if servers.is_empty() || given.contains_key("process.roles") {
         return None;
     }
+
     let number = |key: &str| given.get(key)?.trim().parse::<i32>().ok();
     if let Some(key) = REPLICA_COUNTS.iter().find(|key| number(key).is_some_and(|count| count > 1)) {
         return Some(format!("{key} is {}", number(key)?));
@@ -53,7 +56,9 @@ fn evidence_of_cluster(given: &Properties) -> Option<String> {
     if servers.len() > 1 {
         return Some(format!("zookeeper.connect names {} servers", servers.len()));
     }
-    // First brokers are numbered 0, 1, 101 or 1001. Any id may run beside a local ZooKeeper.
+
+    // A cluster's first broker is usually numbered 0, 1, 101 or 1001, so a higher last digit suggests more brokers.
+    // Beside a local ZooKeeper, the id proves nothing.
     let is_local = ["localhost", "127."].iter().any(|host| servers[0].starts_with(host));
     number("broker.id").filter(|id| id % 10 > 1 && !is_local).map(|id| format!("broker.id is {id}"))
 }

@@ -48,15 +48,15 @@ pub(super) struct Cluster {
     first_service_port: Option<u16>,
     /// The addresses of the services, which every node publishes.
     service_urls: Option<String>,
-    /// By id, from 1. `None` is a node that is not running.
+    /// The node processes, in the order of their ids from 1. `None` is a node that is not running.
     processes: Vec<Option<Process>>,
 }
 
-/// Dropping it kills the node.
+/// A node's process, which is killed when this value is dropped.
 struct Process {
     child: Child,
     is_paused: bool,
-    /// Present until the node serves. It disconnects if the node exits.
+    /// The channel for the node's report, until the node serves. The channel disconnects if the node exits.
     starting: Option<Receiver<Report>>,
 }
 
@@ -76,6 +76,7 @@ impl Cluster {
             service_urls: None,
             processes: (0..arguments.nodes).map(|_| None).collect(),
         };
+
         storage::disk::os::skip_syncs();
         if arguments.is_secure {
             secure(cluster.directory(), port, Some(arguments.nodes)).map_err(cannot_prepare)?;
@@ -89,7 +90,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// It has no roles and formats itself, so that a test may override its listeners, id or directory.
+    /// Writes the configuration of a single node. That node has no roles and formats itself, so that a test may
+    /// override its listeners, id or directory.
     fn configure_single_node(&self, port: u16) -> io::Result<()> {
         let controller = format!("127.0.0.1:{}", port + TO_CONTROLLER);
         let listeners = format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://{controller}");
@@ -113,8 +115,10 @@ impl Cluster {
             let task = Task { brokers, topics: topics.to_vec(), creates_topics: id == 1, ..self.task() };
             self.spawn(id, &task)?;
         }
+
         let serving = self.wait_until_serving()?;
         assert_eq!(serving.len(), self.processes.len());
+
         let urls = &serving[0].published;
         for process in self.processes.iter_mut().flatten() {
             process.publish(urls);
@@ -136,7 +140,7 @@ impl Cluster {
         self.set_paused(id, false)
     }
 
-    /// Returns when the node serves, or at once if too few controllers run for that.
+    /// Kills a node and starts it again. Returns when the node serves, or at once if too few controllers run for that.
     pub(super) fn restart(&mut self, id: u16) -> Result<(), EphemeralError> {
         self.kill(id)?;
         self.spawn(id, &self.task())?;
@@ -180,7 +184,8 @@ impl Cluster {
         let pid = Pid::from_child(&process.child);
         kill_process(pid, signal).map_err(io::Error::from)?;
         if is_paused {
-            // Until one of its threads has handled the signal, the others still serve requests.
+            // Wait until the process has stopped: until one of its threads has handled the signal, the others still
+            // serve requests.
             let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             retry_on_intr(|| waitid(WaitId::Pid(pid), events)).map_err(io::Error::from)?;
         }
@@ -201,6 +206,7 @@ impl Cluster {
         } else if cfg!(feature = "services") {
             overrides.insert(0, "ottla.services=all".to_owned());
         }
+
         let mut log =
             OpenOptions::new().create(true).append(true).open(log_path(self.directory.path(), id))?;
         let mut child = Command::new(crate::procfs::own_program()?)
@@ -212,6 +218,7 @@ impl Cluster {
             .stdout(Stdio::piped())
             .stderr(log.try_clone()?)
             .spawn()?;
+
         let output = BufReader::new(child.stdout.take().expect("it is piped"));
         let (sender, receiver) = channel();
         std::thread::spawn(move || {
@@ -219,11 +226,12 @@ impl Cluster {
                 // Errors mean that the cluster no longer waits for this node.
                 match serde_json::from_slice(&line) {
                     Ok(report) => _ = sender.send(report),
-                    // A connector may print too.
+                    // A line that is no report goes to the log. A connector may print such lines.
                     Err(_) => _ = log.write_all(&[&line[..], b"\n"].concat()),
                 }
             }
         });
+
         let mut process = Process { child, is_paused: false, starting: Some(receiver) };
         if let Some(urls) = &self.service_urls {
             process.publish(urls);
@@ -257,6 +265,7 @@ impl Cluster {
                     }
                 }
             }
+
             let Some(id) = waiting_for else { return Ok(started.into_values().collect()) };
             if Instant::now() > deadline {
                 return Err(EphemeralError::Timeout { id, log: log(id) });
@@ -269,12 +278,14 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.processes.clear();
-        // The services exit after their node, and must write nothing more.
+        // The services exit after their node. Taking their directory's lock waits for that, so that they write nothing
+        // into a deleted directory.
         drop(lock_directory(&self.directory().join(SERVICES_NODE.to_string())));
     }
 }
 
 impl Process {
+    /// Tells the node the addresses of the cluster's services.
     fn publish(&mut self, service_urls: &str) {
         // This fails only if the node has exited.
         let _ = writeln!(self.child.stdin.as_mut().expect("it is piped"), "{service_urls}");

@@ -15,7 +15,8 @@ use super::spawn_supervisor;
 use super::supervisor::Ready;
 use crate::arguments::EphemeralArguments;
 
-/// The statuses of `env` and `timeout`, which a test suite is unlikely to have.
+/// The exit statuses for our own failures. They are those of `env` and `timeout`, which a test suite is unlikely to
+/// have.
 const NO_CLUSTER: u8 = 125;
 const NOT_EXECUTABLE: u8 = 126;
 const NOT_FOUND: u8 = 127;
@@ -37,8 +38,10 @@ pub(super) fn run(arguments: &EphemeralArguments) -> ExitCode {
         }
     };
     let outcome = read_ready(&mut supervisor).map(|ready| run_command(arguments, &ready));
-    // This closes its input, which ends the cluster. It has printed any failure.
+
+    // `wait` closes the supervisor's input, which ends the cluster. The supervisor has printed any failure itself.
     let _ = supervisor.wait();
+
     match outcome {
         None => ExitCode::from(NO_CLUSTER),
         Some(Ok(status)) => exit_like(status),
@@ -47,7 +50,7 @@ pub(super) fn run(arguments: &EphemeralArguments) -> ExitCode {
     }
 }
 
-/// Returns `None` if the cluster does not start.
+/// Reads the supervisor's first line. Returns `None` if the cluster does not start.
 fn read_ready(supervisor: &mut Child) -> Option<Ready> {
     let mut line = String::new();
     BufReader::new(supervisor.stdout.as_mut().expect("it is piped")).read_line(&mut line).ok()?;
@@ -59,7 +62,8 @@ fn run_command(arguments: &EphemeralArguments, ready: &Ready) -> io::Result<Exit
     let words = &all[all.len() - arguments.command_words..];
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
-    // What this cluster lacks must not lead to another one.
+
+    // A variable for something that this cluster lacks is removed, so that the command does not reach another cluster.
     let optional = [
         ("SCHEMA_REGISTRY_URL", ready.urls.schema_registry_url.as_ref()),
         ("OTTLA_COMMAND_CONFIG", ready.command_config.as_ref()),
@@ -74,6 +78,7 @@ fn run_command(arguments: &EphemeralArguments, ready: &Ready) -> io::Result<Exit
     for name in ADDRESS_VARIABLES.into_iter().chain(arguments.address_variables.iter().map(String::as_str)) {
         command.env(name, &ready.bootstrap_servers);
     }
+
     signals::run_with_our_signals(&mut command)
         .inspect_err(|error| eprintln!("ottla: cannot run {}: {error}", words[0].display()))
 }

@@ -25,7 +25,8 @@ pub(super) struct Task {
     pub(super) directory: PathBuf,
     /// `None` for the default ports.
     pub(super) first_service_port: Option<u16>,
-    /// The node reports when it knows this many brokers, and the topics. Until then it creates no replicated topic.
+    /// The node reports when it knows this many brokers, and the topics. It creates the topics only when all brokers
+    /// are known, so that they can be replicated.
     pub(super) brokers: usize,
     pub(super) topics: Vec<InitialTopic>,
     pub(super) creates_topics: bool,
@@ -44,7 +45,7 @@ pub(super) struct RefusedTopic {
 pub(super) struct Serving {
     pub(super) address: String,
     pub(super) urls: Urls,
-    /// The line that tells the other nodes of its services.
+    /// The line that tells the other nodes about this node's services.
     pub(super) published: String,
     /// What differs from what the user has asked for.
     pub(super) warnings: Vec<String>,
@@ -66,6 +67,7 @@ pub fn run(arguments: &ServerArguments, task: &str) -> Result<(), CommandError> 
         .map_err(|error| CommandError::Ephemeral(EphemeralError::Prepare(error.to_string())))?;
     let parent = Parent::watch();
     logging::start();
+
     let mut settings = Settings::of(arguments)?;
     // A directory that the user names is kept.
     let is_temporary = |directory: &String| Path::new(directory).starts_with(&task.directory);
@@ -73,14 +75,16 @@ pub fn run(arguments: &ServerArguments, task: &str) -> Result<(), CommandError> 
         storage::disk::os::skip_syncs();
     }
     // Also with several nodes, a topic is usable at its first request, and the services start on first use.
-    settings.by_itself = true;
+    settings.is_single_node = true;
     settings.services.addresses.first_port = task.first_service_port;
     settings.registry.expects_default = Parent::HAS_REGISTRY;
+
     let mut warnings = settings.config.warnings();
     let (node, services) = start_with_services(settings)?;
     if task.first_service_port.is_none() {
         warnings.extend_from_slice(services.context.displaced());
     }
+
     parent.publish_services(&node);
     let urls = Urls {
         schema_registry_url: services.context.public_url("registry"),
@@ -89,6 +93,7 @@ pub fn run(arguments: &ServerArguments, task: &str) -> Result<(), CommandError> 
         rest_proxy_url: services.context.public_url("proxy"),
         console_url: services.context.public_url("console"),
     };
+
     let report: Report = await_cluster(node.broker(), &task).map(|()| Serving {
         address: node.address().to_owned(),
         urls,
@@ -96,13 +101,13 @@ pub fn run(arguments: &ServerArguments, task: &str) -> Result<(), CommandError> 
         warnings,
     });
     writeln!(std::io::stdout(), "{}", serde_json::json!(report)).map_err(CommandError::Print)?;
-    node.run_until_told(services);
+    node.run_until_stopped(services);
     Ok(())
 }
 
-/// This has no timeout, because the supervisor has one.
+/// Waits for all brokers and topics of the task. There is no timeout here, because the supervisor has one.
 fn await_cluster(broker: &Broker, task: &Task) -> Result<(), RefusedTopic> {
-    await_image(broker, |image| image.brokers().filter(|one| one.is_active()).count() >= task.brokers);
+    await_image(broker, |image| image.brokers().filter(|broker| broker.is_active()).count() >= task.brokers);
     if task.creates_topics {
         create_topics(broker, &task.topics)?;
     }
@@ -116,7 +121,8 @@ fn await_image(broker: &Broker, is_complete: impl Fn(&Image) -> bool) {
     }
 }
 
-/// It asks the controller as the node itself, so it needs no login. A topic exists already if `log.dirs` is overridden.
+/// Creates the topics by asking the controller as the node itself, which needs no login. A topic may exist already if
+/// `log.dirs` is overridden.
 fn create_topics(broker: &Broker, topics: &[InitialTopic]) -> Result<(), RefusedTopic> {
     let Some(first) = topics.first() else { return Ok(()) };
     let request = CreateTopicsRequest {
@@ -124,6 +130,7 @@ fn create_topics(broker: &Broker, topics: &[InitialTopic]) -> Result<(), Refused
         timeout_ms: broker.config().request_timeout_ms,
         validate_only: false,
     };
+
     let (sender, receiver) = std::sync::mpsc::channel();
     let request = ControllerRequest::internal(ControllerRequestBody::CreateTopics(request));
     broker.controller().submit(request, Box::new(move |reply| _ = sender.send(reply)));
@@ -134,6 +141,7 @@ fn create_topics(broker: &Broker, topics: &[InitialTopic]) -> Result<(), Refused
             return Err(RefusedTopic { name: first.name.clone(), reason: code.message().to_owned() });
         }
     };
+
     let accepted = [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS];
     match response.topics.into_iter().find(|topic| !accepted.contains(&topic.error_code)) {
         None => Ok(()),

@@ -25,7 +25,8 @@ pub(super) struct Ready {
 
 /// Runs the cluster until standard input ends.
 pub fn run(arguments: &EphemeralArguments) -> Result<(), EphemeralError> {
-    // A signal to all processes of this name must not prevent the cleanup. The parent gets it too, and closes the input.
+    // Stop signals are ignored, so that one sent to all processes of this name does not prevent the cleanup. The
+    // parent gets that signal too, and closes this process's input.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let _ignored = runtime.block_on(async { StopSignals::install() })?;
 
@@ -39,13 +40,16 @@ pub fn run(arguments: &EphemeralArguments) -> Result<(), EphemeralError> {
         directory: cluster.directory().display().to_string(),
         command_config: commands::cluster::admin_file(cluster.directory()),
     })?;
+
     for line in io::stdin().lines().map_while(Result::ok).filter(|line| !line.trim().is_empty()) {
         match execute(&mut cluster, &line) {
             Ok(()) => print(&json!({"ok": true}))?,
             Err(error) => print(&json!({"ok": false, "error": error.to_string()}))?,
         }
     }
-    // The log is about to be deleted, and may be the only explanation of a failed test.
+
+    // Crashed nodes are reported with their logs, which are about to be deleted and may be the only explanation of a
+    // failed test.
     cluster.crashes().iter().for_each(|crash| warn(&crash.to_string()));
     Ok(())
 }

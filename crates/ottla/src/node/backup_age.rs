@@ -1,4 +1,5 @@
-//! Reads the time of the newest backup from the store, on every broker and apart from the task that writes it.
+//! Reads the time of the newest backup from the store. Every broker does so, independently of the task that writes the
+//! backup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,8 @@ pub async fn watch(store: ObjectStorage, prefix: String, broker: Arc<Broker>, cl
                 Ok(saved_at) => {
                     broker.health().set_backup_time(saved_at.map(WallTime));
                     if let Some(saved_at) = saved_at {
-                        // Requests cost money. This sees every second backup, before the known one counts as stale.
+                        // Requests cost money, so the next one waits until the known backup is 2.5 intervals old. That
+                        // is still before the backup counts as stale.
                         let age_ms = clock.now().wall.0.saturating_sub(saved_at).max(0);
                         pause_ms = pause_ms.max(interval_ms.saturating_mul(5) / 2 - age_ms);
                     }

@@ -16,10 +16,10 @@ use crate::services::take_prefixed;
 
 const PREFIX: &str = "ottla.balancer.";
 const SETTINGS: [&str; 4] = ["enable", "interval.ms", "lost.broker.timeout.ms", "throttle"];
-/// The longest pause after a round with problems, so that the health shows their end soon.
+/// The longest pause after a round with problems, so that the health report soon shows when they have ended.
 const RETRY: Duration = Duration::from_secs(30);
 
-/// The balancer's thread. It sleeps while the balancer is disabled.
+/// The balancer's thread, which sleeps while the balancer is disabled.
 pub struct BalancerThread {
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
@@ -36,7 +36,7 @@ pub fn configure(configs: &Properties) -> Result<Option<Balancer>, SettingsError
 }
 
 impl BalancerThread {
-    /// `client` has the settings with which this node reaches its cluster.
+    /// Starts the thread. `client` has the settings with which this node reaches its cluster.
     ///
     /// # Errors
     /// The thread cannot be created, or the client settings are invalid.
@@ -44,9 +44,13 @@ impl BalancerThread {
         let target = Target::take(&mut client.clone()).map_err(|error| StartError::Balancer(error.into()))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| StartError::Balancer(error.into()))?;
-        let (configured, (stop, stopped)) = (Arc::new(Notify::new()), oneshot::channel());
-        let (notify, broker) = (configured.clone(), broker.clone());
+
+        let (stop, stopped) = oneshot::channel();
+        let configured = Arc::new(Notify::new());
+        let notify = configured.clone();
+        let broker = broker.clone();
         broker.on_configured(Box::new(move |_, _| notify.notify_one()));
+
         let thread = std::thread::Builder::new().name("balancer".to_owned()).spawn(move || {
             service_runtime::panics::unwind_on_this_thread();
             runtime.block_on(async {
@@ -66,8 +70,10 @@ impl BalancerThread {
     }
 }
 
+/// Runs a round of the balancer in each interval. `configured` is notified when the broker's configs change.
 async fn run(broker: &Broker, target: &Target, configured: &Notify) {
-    let (mut kept, mut problems) = (None::<Balancer>, Vec::new());
+    let mut kept = None::<Balancer>;
+    let mut problems = Vec::new();
     loop {
         let applied = settings(broker);
         let changed = async {
@@ -75,9 +81,11 @@ async fn run(broker: &Broker, target: &Target, configured: &Notify) {
                 configured.notified().await;
             }
         };
+
         let wanted = match configure(&applied) {
             Ok(Some(wanted)) => wanted,
             other => {
+                // The balancer is disabled or misconfigured, so the moves of an unfinished round are reverted.
                 let mut found = Vec::from_iter(other.err().map(|error| error.to_string()));
                 let interrupted = kept.take().filter(Balancer::is_interrupted);
                 let is_unfinished = interrupted.is_some() || has_unfinished_round(broker);
@@ -88,7 +96,7 @@ async fn run(broker: &Broker, target: &Target, configured: &Notify) {
                     );
                 }
                 report(broker, &mut problems, found);
-                // After a restart, the record of its round may arrive with a later metadata update.
+                // After a restart, the record of an unfinished round may arrive only with a later metadata update.
                 tokio::select! {
                     () = configured.notified() => {}
                     () = tokio::time::sleep(RETRY), if is_unfinished => {}
@@ -96,13 +104,18 @@ async fn run(broker: &Broker, target: &Target, configured: &Notify) {
                 continue;
             }
         };
+
         let balancer = kept.get_or_insert_with(|| wanted.clone());
         balancer.reconfigure(&wanted);
+
+        // A change of the settings ends the pause, and is applied before the next round.
         let pause = if problems.is_empty() { balancer.interval() } else { balancer.interval().min(RETRY) };
         if tokio::time::timeout(pause, changed).await.is_ok() {
             continue;
         }
-        let (session, is_enabled) = (Session::new(target.clone()), || broker.config().ottla_balancer_enable);
+
+        let session = Session::new(target.clone());
+        let is_enabled = || broker.config().ottla_balancer_enable;
         let log = |text: &str| tracing::info!("balancer: {text}");
         let round =
             async { balancer.round_while(session.admin().await?, broker.node(), log, is_enabled).await };
@@ -124,7 +137,8 @@ async fn revert(broker: &Broker, target: &Target, interrupted: Option<Balancer>)
     Balancer::revert_unfinished(admin, broker.node()).await
 }
 
-/// Returns the effective values of the balancer's settings. Other dynamic configs with its prefix are its own records.
+/// Returns the effective values of the balancer's settings. The other dynamic configs with the balancer's prefix are
+/// records that it keeps for itself.
 fn settings(broker: &Broker) -> Properties {
     let mut all = broker.layers().effective();
     all.retain(|name, _| name.strip_prefix(PREFIX).is_some_and(|name| SETTINGS.contains(&name)));
@@ -133,7 +147,10 @@ fn settings(broker: &Broker) -> Properties {
 
 /// Publishes the problems to the health model, and logs the new ones.
 fn report(broker: &Broker, known: &mut Vec<String>, problems: Vec<String>) {
-    problems.iter().filter(|one| !known.contains(one)).for_each(|problem| tracing::warn!("{problem}"));
+    problems
+        .iter()
+        .filter(|problem| !known.contains(problem))
+        .for_each(|problem| tracing::warn!("{problem}"));
     known.clone_from(&problems);
     broker.health().set_balancer_problems(problems);
 }

@@ -1,4 +1,4 @@
-//! Counts and logs the connections that the node closes. Their clients learn no reason.
+//! Counts and logs the connections that the node closes, because their clients are not told the reason.
 //!
 //! Invariant: each [`Cause`] logs at most [`LINES_PER_INTERVAL`] lines in an interval, and no two for the same address
 //! and reason, so a client that retries hides no other.
@@ -13,7 +13,7 @@ use net::connection::Closed;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 const LINES_PER_INTERVAL: usize = 20;
-/// A reason may quote the client's text.
+/// The length to which a reason is cut, because it may quote the client's text.
 const REASON_CHARS_MAX: usize = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

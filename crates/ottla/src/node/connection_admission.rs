@@ -34,19 +34,21 @@ impl Admission {
 
     /// Counts a new connection against the rates of the listener and the node, and returns how long to pause.
     pub fn pause(&self) -> Duration {
-        let (broker, name, now) =
-            (&self.service.broker, self.listener.name.as_str(), self.service.clock.now().mono);
-        let (config, layers, setting) = (
-            broker.config(),
-            broker.layers(),
-            format!("listener.name.{}.{CREATION_RATE}", name.to_lowercase()),
-        );
-        let own = [&layers.dynamic_broker, &layers.dynamic_default, &layers.static_broker]
+        let broker = &self.service.broker;
+        let name = self.listener.name.as_str();
+        let now = self.service.clock.now().mono;
+        let (config, layers) = (broker.config(), broker.layers());
+
+        let setting = format!("listener.name.{}.{CREATION_RATE}", name.to_lowercase());
+        let listener_rate = [&layers.dynamic_broker, &layers.dynamic_default, &layers.static_broker]
             .iter()
             .find_map(|layer| layer.get(&setting)?.trim().parse().ok());
+
+        // The rate of the whole node, whose meter has the empty name, does not apply to the listeners that nodes use.
         let is_protected =
             self.listener.is_controller || self.service.protected_listener.as_deref() == Some(name);
-        let rates = [(name, own), ("", (!is_protected).then_some(config.max_connection_creation_rate))];
+        let rates =
+            [(name, listener_rate), ("", (!is_protected).then_some(config.max_connection_creation_rate))];
         let delays = rates.into_iter().filter_map(|(name, rate)| {
             let rate = rate.filter(|rate| *rate < i32::MAX)?;
             Some(
@@ -66,6 +68,7 @@ impl Admission {
             Ok(dialled) => ConnectionContext::new(self.listener.clone(), dialled, peer),
             Err(error) => return error.into(),
         };
+
         let admitted = tokio::select! {
             admitted = Box::pin(self.admit(stream, peer)) => admitted,
             () = slot.evicted() => Err(Closed::Idle),
@@ -74,6 +77,7 @@ impl Admission {
             Ok(admitted) => admitted,
             Err(closed) => return closed,
         };
+
         let closed = serve_in_slot(transport, limits.clone(), *clock, slot, |waker| {
             let mut session = BrokerSession::new(broker.clone(), context, waker);
             if security.current().sasl.contains_key(&self.listener.name) {
@@ -87,6 +91,8 @@ impl Admission {
             session
         })
         .await;
+
+        // An oversized frame may show that the client expects another protocol, which is logged as a failed login.
         match closed {
             Closed::Frame(FrameError::TooLarge { size, .. }) if is_tls_record(size) => self.reject(
                 peer,
@@ -103,9 +109,11 @@ impl Admission {
         }
     }
 
-    /// Also returns the principal of the client's certificate, unless the listener uses SASL.
+    /// Checks the address's rate and completes the TLS handshake. Also returns the principal of the client's
+    /// certificate, unless the listener uses SASL.
     async fn admit(&self, stream: TcpStream, peer: IpAddr) -> Result<(Transport, Option<Principal>), Closed> {
         self.check_address_rate(peer).await?;
+
         let loaded = self.service.security.current();
         let tls = loaded.tls.get(&self.listener.name);
         let handshake = Transport::accept(stream, tls.map(|tls| tls.config.clone()), &self.budget);
@@ -115,27 +123,33 @@ impl Admission {
         let transport = transport.map_err(|error| {
             tls_failure(&error).map_or(Closed::ByClient, |reason| self.reject(peer, "TLS", &reason))
         })?;
+
         let presented =
             tls.zip(transport.peer_certificate()).filter(|_| !loaded.sasl.contains_key(&self.listener.name));
         let principal = presented.map(|(tls, certificate)| tls.principal(certificate)).transpose();
         Ok((transport, principal.map_err(|error| self.reject(peer, "TLS", &error.to_string()))?))
     }
 
-    /// As in Kafka, a connection beyond its address's quota is not counted, and is closed after the throttle time.
+    /// Applies the connection rate quota of the client's address. As in Kafka, a connection beyond the quota is not
+    /// counted, and is closed after the throttle time.
     async fn check_address_rate(&self, peer: IpAddr) -> Result<(), Closed> {
         let (broker, now) = (&self.service.broker, self.service.clock.now().mono);
         let meter = broker
             .quotas()
             .address_meter(peer, &broker.config(), now)
             .filter(|_| !self.listener.is_controller);
-        let Some((delay_ms @ 1.., meter)) = meter.map(|meter| (meter.record_capped(1.0, now), meter)) else {
+        let Some(meter) = meter else { return Ok(()) };
+        let delay_ms = meter.record_capped(1.0, now);
+        if delay_ms <= 0 {
             return Ok(());
-        };
+        }
+
         meter.record_capped(-1.0, now);
         sleep(milliseconds(delay_ms)).await;
         Err(Closed::Session("the address exceeds its connection_creation_rate".to_owned()))
     }
 
+    /// Writes a failed login to the audit log, and returns the reason for closing the connection.
     fn reject(&self, peer: IpAddr, mechanism: &str, reason: &str) -> Closed {
         let access = self.service.broker.access();
         access.audit_login(

@@ -46,7 +46,7 @@ impl<M: Logged> CoordinatorThread<M> {
 
     /// Returns the coordinators' queue.
     pub fn queue(&self) -> &Arc<CoordinatorQueue<M>> {
-        self.runner.entrance()
+        self.runner.inbox()
     }
 
     /// Closes the queue and waits until all queued operations are processed.
@@ -66,10 +66,10 @@ struct CoordinatorWorker<M: Logged> {
 
 impl<M: Logged> Worker for CoordinatorWorker<M> {
     type Item = Event<M>;
-    type Entrance = CoordinatorQueue<M>;
+    type Inbox = CoordinatorQueue<M>;
 
-    fn queue(entrance: &CoordinatorQueue<M>) -> &Queue<Self::Item> {
-        entrance
+    fn queue(inbox: &CoordinatorQueue<M>) -> &Queue<Self::Item> {
+        inbox
     }
 
     fn run(&mut self, _: &Arc<CoordinatorQueue<M>>, events: &mut Vec<Self::Item>, now: Now) {

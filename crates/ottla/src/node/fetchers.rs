@@ -1,7 +1,7 @@
 //! The threads of the replica fetchers.
 //!
-//! A fetch response is normally appended, and the next fetch sent, on the network thread that decoded it (see `runner`). A
-//! fetcher's own thread runs its timers and writes checkpoints.
+//! A fetch response is normally appended, and the next fetch sent, on the network thread that decoded it (see
+//! `inline_worker`). A fetcher's own thread runs its timers and writes checkpoints.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -21,6 +21,7 @@ pub struct FetcherPool {
 
 struct FetcherWorker {
     fetcher: Fetcher,
+    /// The fetcher's dedicated thread, the only one on which it may block.
     own_thread: Arc<OnceLock<ThreadId>>,
 }
 
@@ -38,7 +39,7 @@ impl FetcherThreads for FetcherPool {
             fetcher: make(queue),
             own_thread: own_thread.clone(),
         });
-        let (queue, running) = (runner.entrance().clone(), runner.clone());
+        let (queue, running) = (runner.inbox().clone(), runner.clone());
         let thread =
             std::thread::Builder::new().name(format!("fetcher-{}", self.running.len())).spawn(move || {
                 own_thread.get_or_init(|| std::thread::current().id());
@@ -61,10 +62,10 @@ impl Drop for FetcherPool {
 
 impl Worker for FetcherWorker {
     type Item = FetcherEvent;
-    type Entrance = FetcherQueue;
+    type Inbox = FetcherQueue;
 
-    fn queue(entrance: &FetcherQueue) -> &FetcherQueue {
-        entrance
+    fn queue(inbox: &FetcherQueue) -> &FetcherQueue {
+        inbox
     }
 
     fn run(&mut self, _: &Arc<FetcherQueue>, events: &mut Vec<FetcherEvent>, now: Now) {

@@ -36,6 +36,7 @@ pub(super) async fn check(config: &NodeConfig, machine: &Machine) -> Result<Opti
     if is_formatted || !config.roles.controller || controllers > 1 {
         return Ok(note(config));
     }
+
     if let [HostPort { host, port }] = &config.bootstrap_servers[..]
         && config.voters.is_empty()
         && !is_only_controller(config)
@@ -45,6 +46,7 @@ pub(super) async fn check(config: &NodeConfig, machine: &Machine) -> Result<Opti
             return Err(StartError::ClusterExists { dirs: config.log_dirs.join(", "), address, cluster_id });
         }
     }
+
     warn(config);
     Ok(note(config))
 }
@@ -56,7 +58,7 @@ fn note(config: &NodeConfig) -> Option<String> {
     ))
 }
 
-/// Says that this node founds a cluster without proof that there is none.
+/// Warns that this node founds a cluster without proof that none exists, and remembers that for the status.
 pub fn warn(config: &NodeConfig) {
     FOUNDED.lock().insert(config.metadata_log_dir.clone());
     tracing::warn!(
@@ -72,6 +74,7 @@ async fn cluster_at(address: &str, config: &NodeConfig, machine: &Machine) -> Op
         Peer::by_route(Route::Controller, address, broker::inter_broker_requests::client_id(config.node_id));
     let mut dial = machine.dial();
     dial(&peer);
+
     let request = DescribeClusterRequest { endpoint_type: CONTROLLER_ENDPOINTS, ..Default::default() };
     let (sender, receiver) = oneshot::channel();
     peer.call(Call {

@@ -18,7 +18,7 @@ pub async fn run(broker: Arc<Broker>, clock: SystemClock) {
             broker::health::report(&broker, clock.now());
             reported_at = Instant::now();
         }
-        // A move is judged over twice this time.
+        // The progress of a move is judged over twice `replica.lag.time.max.ms`, so samples come more often than that.
         let pause_ms = (broker.config().replica_lag_time_max_ms / 2).clamp(250, 2_500);
         tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
     }

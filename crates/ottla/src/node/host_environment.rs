@@ -25,7 +25,7 @@ use storage::disk::Disk;
 use storage::disk::os::OsDisk;
 use transactions::TransactionCoordinator;
 
-use super::cleaner::CleanerBell;
+use super::cleaner::CleanerWaker;
 use super::coordinators::CoordinatorThread;
 use super::fetchers::FetcherPool;
 use super::log_dirs::{self, Threads};
@@ -39,20 +39,20 @@ use super::tiered_storage::RemoteThreads;
 use super::write_back::Syncs;
 
 /// The maximum size of a response from another node, such as a Fetch or FetchSnapshot response.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// The memory pool for large responses, shared by all connections to other nodes.
-const ANSWER_MEMORY: usize = 64 << 20;
+const RESPONSE_MEMORY: usize = 64 << 20;
 
 /// The operating system resources and threads of a node.
 pub struct Machine {
-    /// Its clocks.
+    /// The wall clock and the monotonic clock.
     pub clock: SystemClock,
     /// Parks and wakes the metadata thread.
     pub parking: Parking,
     /// Tracks the fsyncs that requests are waiting for.
     pub syncs: Syncs,
     /// Wakes the log cleaner.
-    pub bell: CleanerBell,
+    pub cleaner_waker: CleanerWaker,
     /// The group coordinators, once started.
     pub groups: Option<CoordinatorThread<GroupCoordinator>>,
     /// The transaction coordinators, once started.
@@ -61,7 +61,7 @@ pub struct Machine {
     pub shares: Option<ShareThreads>,
     /// Tiered storage, if it is enabled.
     pub remote: Option<RemoteThreads>,
-    /// Replication through the same store.
+    /// Replication through the object store, if it is enabled.
     pub relay: Option<RelayThreads>,
     /// The shards of each log directory.
     pub shards: Vec<ShardThreads>,
@@ -82,12 +82,12 @@ impl Machine {
         open_files_max: usize,
         security: Arc<NodeSecurity>,
     ) -> Self {
-        let (parking, bell) = Default::default();
+        let (parking, cleaner_waker) = Default::default();
         Self {
             clock,
             parking,
             syncs: Syncs::new(clock),
-            bell,
+            cleaner_waker,
             groups: None,
             transactions: None,
             shares: None,
@@ -139,11 +139,11 @@ impl Host for Machine {
         Box::new(log_dirs::create_logs)
     }
 
-    fn both<A: Send, B>(&self, one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
+    fn both<A: Send, B>(&self, first: impl FnOnce() -> A + Send, second: impl FnOnce() -> B) -> (A, B) {
         std::thread::scope(|scope| {
-            let one = scope.spawn(one);
-            let other = other();
-            (one.join().unwrap_or_else(|_| std::process::abort()), other)
+            let first = scope.spawn(first);
+            let second = second();
+            (first.join().unwrap_or_else(|_| std::process::abort()), second)
         })
     }
 
@@ -157,6 +157,7 @@ impl Host for Machine {
         let settings = CoordinatorSettings::of_groups(config);
         let groups = CoordinatorThread::start("groups", settings, load_threads, self.clock);
         let groups = self.groups.insert(groups.map_err(no_thread)?);
+
         let settings = CoordinatorSettings::of_transactions(config);
         let transactions = CoordinatorThread::start("transactions", settings, load_threads, self.clock);
         let transactions = self.transactions.insert(transactions.map_err(no_thread)?);
@@ -186,7 +187,7 @@ impl Host for Machine {
     }
 
     fn start_shards(&mut self, dir: usize) -> Result<Vec<Arc<ShardQueue>>, String> {
-        let shards = ShardThreads::start(dir, shard_count(), self.clock, &self.syncs, &self.bell)
+        let shards = ShardThreads::start(dir, shard_count(), self.clock, &self.syncs, &self.cleaner_waker)
             .map_err(|error| format!("cannot spawn the log directory threads: {error}"))?;
         let queues = shards.queues();
         self.shards.push(shards);
@@ -200,10 +201,11 @@ impl Host for Machine {
     fn dial(&self) -> Dial {
         let (network, clock, sockets) = (self.network.clone(), self.clock, self.peer_sockets);
         let limits = Limits {
-            request_max_bytes: ANSWER_BYTES_MAX,
+            request_max_bytes: RESPONSE_BYTES_MAX,
             max_idle_ms: self.max_idle_ms,
-            permits: Permits::new(ANSWER_MEMORY),
+            permits: Permits::new(RESPONSE_MEMORY),
         };
+
         let security = self.security.clone();
         Box::new(move |peer| {
             let (security, route) = (security.clone(), peer.route());

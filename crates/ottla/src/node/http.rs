@@ -25,9 +25,9 @@ use super::metrics::Format;
 pub struct Observed {
     /// The broker.
     pub broker: Arc<Broker>,
-    /// Its connections.
+    /// The open connections.
     pub connections: Connections,
-    /// The connections that it has closed.
+    /// The connections that the node has closed.
     pub closed: Arc<super::closed_connections::ClosedConnections>,
     /// The memory pool for large requests.
     pub permits: Permits,
@@ -37,9 +37,9 @@ pub struct Observed {
     pub cleaner: Arc<CleanerMetrics>,
     /// The clocks.
     pub clock: SystemClock,
-    /// Its certificates.
+    /// The node's certificates.
     pub security: Arc<super::security::NodeSecurity>,
-    /// The processes of its services.
+    /// The processes of the node's services.
     pub services: Arc<crate::services::monitor::Monitor>,
     /// The options of `/metrics`, and its client for other brokers.
     pub exporter: Arc<super::metrics::Exporter>,
@@ -72,7 +72,8 @@ async fn health(State(observed): State<Observed>) -> (StatusCode, &'static str) 
     }
 }
 
-/// Only problems of this node fail the probe: one that all nodes share would take all of them out of service.
+/// Answers `/readyz`. Only problems of this node fail the probe, because a problem that all nodes share would take all
+/// of them out of service.
 async fn readiness(State(observed): State<Observed>, caller: Caller) -> (StatusCode, String) {
     let (own, others): (Vec<_>, Vec<_>) = health::problems(&observed.broker, observed.clock.now())
         .into_iter()
@@ -81,11 +82,13 @@ async fn readiness(State(observed): State<Observed>, caller: Caller) -> (StatusC
     if !observed.ready.load(Ordering::Acquire) {
         problems.push("the node is shutting down".to_owned());
     }
+
     let (status, verdict) = match problems.is_empty() {
         true => (StatusCode::OK, "ready\n"),
         false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
     };
-    // The details name topics.
+
+    // The details name topics, so only a caller who may describe the cluster gets them.
     if !caller.allows_on_cluster(Operation::Describe) {
         return (status, verdict.to_owned());
     }

@@ -7,10 +7,10 @@
 //! A request that finds the worker idle is handled on the thread that decoded it, which avoids a wake-up and
 //! keeps its bytes in that core's cache.
 //!
-//! Invariants: at most one thread runs a worker at a time. No queued item is stranded: a submitter that fails
-//! to take the lock can return, because the lock holder checks the queue again after unlocking. A submitter
-//! drains the queue at most [`TURNS`] times and then hands over to the dedicated thread. One beyond its
-//! [`InlineLimit`] hands over at once.
+//! Invariants: at most one thread runs a worker at a time. No queued item is stranded: a submitter that fails to take
+//! the lock can return, because the lock holder checks the queue again after unlocking. A submitter drains the queue
+//! at most [`TURNS`] times and then hands over to the dedicated thread. A submitter beyond its [`InlineLimit`] hands
+//! over at once.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -28,7 +28,8 @@ use super::thread_wakers::Parking;
 const TURNS: usize = 16;
 
 thread_local! {
-    /// Taken while this thread runs a worker, which may submit to another.
+    /// The limit of this thread's group. The value is taken out while the thread runs a worker, so that the thread is
+    /// not counted twice if that worker submits to another.
     static LIMIT: Cell<Option<InlineLimit>> = const { Cell::new(None) };
 }
 
@@ -56,21 +57,22 @@ pub trait Worker: Send + Sized + 'static {
     /// A queued operation.
     type Item: Send;
     /// The shared handle through which other threads submit items.
-    type Entrance: Send + Sync;
+    type Inbox: Send + Sync;
 
     /// Returns the handle's queue.
-    fn queue(entrance: &Self::Entrance) -> &Queue<Self::Item>;
+    fn queue(inbox: &Self::Inbox) -> &Queue<Self::Item>;
 
     /// Processes and removes all of `items`, and fires expired timers.
-    fn run(&mut self, entrance: &Arc<Self::Entrance>, items: &mut Vec<Self::Item>, now: Now);
+    fn run(&mut self, inbox: &Arc<Self::Inbox>, items: &mut Vec<Self::Item>, now: Now);
 
-    /// Returns the deadline by which `run` must be called, even with no items. Zero means that it has put work off.
+    /// Returns the deadline by which `run` must be called, even with no items. Zero means that the worker has deferred
+    /// work for its dedicated thread.
     fn next_timeout(&self) -> Option<MonoTime>;
 }
 
 /// A worker with its queue and lock, runnable from any thread.
 pub struct Runner<W: Worker> {
-    entrance: Arc<W::Entrance>,
+    inbox: Arc<W::Inbox>,
     running: Mutex<Running<W>>,
     /// Parks and wakes the dedicated thread.
     parking: Parking,
@@ -86,9 +88,9 @@ struct Running<W: Worker> {
 }
 
 /// The queue's waker: runs the worker on the submitting thread.
-struct Doorbell<W: Worker>(Weak<Runner<W>>);
+struct InlineWaker<W: Worker>(Weak<Runner<W>>);
 
-impl<W: Worker> Wake for Doorbell<W> {
+impl<W: Worker> Wake for InlineWaker<W> {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -104,14 +106,14 @@ impl<W: Worker> Runner<W> {
     /// Creates a runner. `enter` builds the handle from the queue's waker, and `work` builds the worker.
     pub fn new(
         clock: SystemClock,
-        enter: impl FnOnce(Waker) -> W::Entrance,
-        work: impl FnOnce(&Arc<W::Entrance>) -> W,
+        make_inbox: impl FnOnce(Waker) -> W::Inbox,
+        make_worker: impl FnOnce(&Arc<W::Inbox>) -> W,
     ) -> Arc<Self> {
         Arc::new_cyclic(|runner| {
-            let entrance = Arc::new(enter(Waker::from(Arc::new(Doorbell(runner.clone())))));
-            let running = Running { worker: work(&entrance), items: Vec::new(), asleep_until: None };
+            let inbox = Arc::new(make_inbox(Waker::from(Arc::new(InlineWaker(runner.clone())))));
+            let running = Running { worker: make_worker(&inbox), items: Vec::new(), asleep_until: None };
             Self {
-                entrance,
+                inbox,
                 running: Mutex::new(running),
                 parking: Parking::default(),
                 is_closed: AtomicBool::new(false),
@@ -121,13 +123,13 @@ impl<W: Worker> Runner<W> {
     }
 
     /// Returns the handle through which items are submitted.
-    pub fn entrance(&self) -> &Arc<W::Entrance> {
-        &self.entrance
+    pub fn inbox(&self) -> &Arc<W::Inbox> {
+        &self.inbox
     }
 
     /// Closes the queue. The dedicated thread exits once the queue is drained.
     pub fn close(&self) {
-        W::queue(&self.entrance).close();
+        W::queue(&self.inbox).close();
         self.is_closed.store(true, Ordering::Release);
         self.parking.wake();
     }
@@ -149,17 +151,20 @@ impl<W: Worker> Runner<W> {
         for _ in 0..TURNS {
             // Returning on contention is safe: the lock holder checks the queue again after unlocking.
             let Some(mut running) = self.running.try_lock() else { return };
-            running.turn(&self.entrance, self.clock);
+            running.turn(&self.inbox, self.clock);
+
+            // If the worker now has an earlier timer, the dedicated thread must wake up and sleep for a shorter time.
             let next = running.worker.next_timeout();
             let earlier = next.is_some() && running.asleep_until.is_none_or(|until| next < Some(until));
             if earlier {
                 running.asleep_until = next;
             }
             drop(running);
+
             if earlier || next == Some(MonoTime(0)) {
                 self.parking.wake();
             }
-            // A worker that has put work off belongs on its own thread.
+            // Deferred work is left to the dedicated thread.
             if self.queue().is_empty() || next == Some(MonoTime(0)) {
                 return;
             }
@@ -170,21 +175,24 @@ impl<W: Worker> Runner<W> {
     /// The dedicated thread's loop: handles timers and the items that submitters left, until the queue
     /// closes.
     pub fn run_to_end(&self) {
-        self.parking.take_place();
+        self.parking.register_thread();
         loop {
             let mut running = self.running();
-            let open = running.turn(&self.entrance, self.clock);
+            let open = running.turn(&self.inbox, self.clock);
+
             // Keep a wake-up time that a submitter set even if its timer was cancelled, so that many
             // short-lived timers cost one wake-up.
             let now = self.clock.now().mono;
-            let asked = running.asleep_until.filter(|until| *until > now);
-            let timeout = [asked, running.worker.next_timeout()].into_iter().flatten().min();
+            let requested = running.asleep_until.filter(|until| *until > now);
+            let timeout = [requested, running.worker.next_timeout()].into_iter().flatten().min();
             running.asleep_until = timeout;
             drop(running);
+
             if !open {
                 return;
             }
-            // The wake-up of `close` may have started a turn that still had items.
+            // A closed runner does not park: the wake-up of `close` may have been used up by a turn that still had
+            // items.
             if self.queue().is_empty() && !self.is_closed.load(Ordering::Acquire) {
                 self.parking.park(timeout.map(|at| at.since(now)));
             }
@@ -192,7 +200,7 @@ impl<W: Worker> Runner<W> {
     }
 
     fn queue(&self) -> &Queue<W::Item> {
-        W::queue(&self.entrance)
+        W::queue(&self.inbox)
     }
 
     fn running(&self) -> MutexGuard<'_, Running<W>> {
@@ -202,12 +210,12 @@ impl<W: Worker> Runner<W> {
 
 impl<W: Worker> Running<W> {
     /// Processes queued items and expired timers. Returns false if the queue is closed and was empty.
-    fn turn(&mut self, entrance: &Arc<W::Entrance>, clock: SystemClock) -> bool {
-        let open = W::queue(entrance).drain(&mut self.items);
+    fn turn(&mut self, inbox: &Arc<W::Inbox>, clock: SystemClock) -> bool {
+        let open = W::queue(inbox).drain(&mut self.items);
         let now = clock.now();
         let due = self.worker.next_timeout().is_some_and(|at| at <= now.mono);
         if !self.items.is_empty() || due {
-            self.worker.run(entrance, &mut self.items, now);
+            self.worker.run(inbox, &mut self.items, now);
         }
         open
     }
@@ -222,10 +230,10 @@ mod tests {
 
     impl Worker for Countdown {
         type Item = usize;
-        type Entrance = Queue<usize>;
+        type Inbox = Queue<usize>;
 
-        fn queue(entrance: &Queue<usize>) -> &Queue<usize> {
-            entrance
+        fn queue(inbox: &Queue<usize>) -> &Queue<usize> {
+            inbox
         }
 
         fn run(&mut self, queue: &Arc<Queue<usize>>, items: &mut Vec<usize>, _: Now) {
@@ -240,7 +248,7 @@ mod tests {
     #[test]
     fn the_thread_exits_after_it_drains_a_closed_queue() {
         let runner = Runner::new(SystemClock::start(), Queue::new, |_| Countdown);
-        runner.entrance().submit_one(3 * TURNS);
+        runner.inbox().submit_one(3 * TURNS);
         runner.close();
         let (exited, exit) = std::sync::mpsc::channel();
         std::thread::spawn(move || {

@@ -51,7 +51,8 @@ pub struct Service {
     pub clock: SystemClock,
     /// Keys and credentials.
     pub security: Arc<NodeSecurity>,
-    /// The inter-broker listener, if there are others. Limits of the whole node do not apply to it.
+    /// The name of the inter-broker listener, if clients have other listeners. Connection limits of the whole node do
+    /// not apply to this listener.
     pub protected_listener: Option<String>,
     /// The connections that the node has closed.
     pub closed: Arc<ClosedConnections>,
@@ -77,6 +78,7 @@ pub fn bind_all(config: &NodeConfig) -> Result<Vec<Bound>, StartError> {
     let backlog = u32::try_from(config.broker.socket_listen_backlog_size).unwrap_or(0).max(BACKLOG_MIN);
     let options = socket_options(config, "socket.receive.buffer.bytes");
     let listen = |address| bind(address, backlog).and_then(|socket| options.apply(&socket).map(|()| socket));
+
     let mut all = Vec::new();
     for listener in &config.listeners {
         let is_controller = config.is_controller_listener(&listener.name);
@@ -90,10 +92,13 @@ pub fn bind_all(config: &NodeConfig) -> Result<Vec<Bound>, StartError> {
             }
             Err(error) => return Err(error),
         };
+
         let advertised = Advertised::of(listener, config.advertised_listeners.as_deref());
         let context = Arc::new(ListenerContext { name: listener.name.clone(), advertised, is_controller });
         all.push(Bound { socket, alias: None, context });
     }
+
+    // Aliases on ::1 are bound last, so that none takes the address of a configured listener.
     let configured: Vec<_> = all.iter().filter_map(|bound| bound.socket.local_addr().ok()).collect();
     for bound in &mut all {
         if let Ok(address) = bound.socket.local_addr() {
@@ -109,7 +114,8 @@ pub fn socket_options(config: &NodeConfig, receive_buffer: &str) -> SocketOption
         config.layers.static_broker.get(name)?.trim().parse().ok().filter(|value| *value > 0_usize)
     };
     let mut options = SocketOptions::default();
-    (options.send_buffer, options.receive_buffer) = (set("socket.send.buffer.bytes"), set(receive_buffer));
+    options.send_buffer = set("socket.send.buffer.bytes");
+    options.receive_buffer = set(receive_buffer);
     options.connect_timeout =
         set("socket.connection.setup.timeout.ms").map(|ms| std::time::Duration::from_millis(ms as u64));
     options

@@ -44,6 +44,7 @@ impl MoverThreads {
         let wanted = broker.config().num_replica_alter_log_dirs_threads;
         let wanted = wanted.and_then(|count| usize::try_from(count).ok()).unwrap_or(dirs);
         let count = if dirs > 1 { wanted.max(1) } else { 0 };
+
         let stopping = Arc::new(AtomicBool::new(false));
         let mut threads = Vec::new();
         for index in 0..count {
@@ -76,7 +77,7 @@ impl MoverThreads {
 
 impl Mover {
     fn run(&self) {
-        self.parking.take_place();
+        self.parking.register_thread();
         let mut throttle = Throttle::default();
         while !self.stopping.load(Ordering::Acquire) {
             let now = self.clock.now();
@@ -84,6 +85,7 @@ impl Mover {
                 self.parking.park(Some(at.since(now.mono)));
                 continue;
             }
+
             let mut moves = self.broker.moves().all();
             moves.retain(|moved| moved.replica().1.0 as usize % self.count == self.index);
             let (mut copied, mut next) = (0, None);
@@ -94,6 +96,7 @@ impl Mover {
                     MoveStep::Waits(until) => next = next.into_iter().chain(until).min(),
                 }
             }
+
             if copied == 0 {
                 self.parking.park(next.map(|next| next.since(self.clock.now().mono)));
             } else if let Some(rate) = self.rate() {

@@ -18,6 +18,7 @@ impl Workers for Threads {
         if threads == 1 {
             return items.into_iter().map(work).collect();
         }
+
         let items = Mutex::new(items.into_iter());
         let next = || items.lock().next();
         let run = || std::iter::from_fn(next).map(&work).collect::<Vec<R>>();

@@ -38,6 +38,7 @@ pub fn start() {
     } else {
         lines.fmt_fields(EscapedFields).with_ansi(std::io::stderr().is_terminal()).boxed()
     };
+
     // A second node in the same process uses the subscriber of the first.
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
         // Reloading fails only if the subscriber has been dropped.
@@ -107,7 +108,7 @@ pub fn set_filter(filter: String) {
     }
 }
 
-/// The argument of the last [`set_filter`].
+/// Returns the argument of the last call of [`set_filter`].
 pub fn filter() -> Option<String> {
     FILTER.lock().clone()
 }

@@ -21,7 +21,7 @@ use super::write_back::Syncs;
 
 /// The running thread.
 pub struct MetadataThread {
-    orders: Sender<Order>,
+    commands: Sender<Command>,
     parking: Parking,
     thread: JoinHandle<Stopped>,
 }
@@ -34,7 +34,7 @@ pub struct Stopped {
     pub epoch: BrokerEpoch,
 }
 
-enum Order {
+enum Command {
     /// Begin a controlled shutdown. The sender is notified when leadership has moved to other brokers.
     HandOver(Sender<()>),
     Stop,
@@ -52,31 +52,31 @@ impl MetadataThread {
         syncs: Syncs,
         serving: oneshot::Sender<()>,
     ) -> io::Result<Self> {
-        let (orders, received) = channel();
+        let (commands, received) = channel();
         let own = parking.clone();
         let run = move || run(metadata, &own, clock, &syncs, serving, &received);
         let thread = std::thread::Builder::new().name("metadata".to_owned()).spawn(run)?;
-        Ok(Self { orders, parking: parking.clone(), thread })
+        Ok(Self { commands, parking: parking.clone(), thread })
     }
 
     /// Requests a controlled shutdown, and waits up to `at_most` for leadership to move to other brokers.
-    pub fn hand_over(&self, at_most: Duration) {
-        let (done, heard) = channel();
-        self.order(Order::HandOver(done));
-        if heard.recv_timeout(at_most).is_err() {
+    pub fn hand_over(&self, timeout: Duration) {
+        let (done, handed_over) = channel();
+        self.send(Command::HandOver(done));
+        if handed_over.recv_timeout(timeout).is_err() {
             tracing::warn!("controlled shutdown timed out; stopping anyway");
         }
     }
 
     /// Ends the thread and closes the metadata log.
     pub fn stop(self) -> Stopped {
-        self.order(Order::Stop);
+        self.send(Command::Stop);
         self.thread.join().unwrap_or_else(|_| std::process::abort())
     }
 
-    fn order(&self, order: Order) {
+    fn send(&self, send: Command) {
         // The receiver lives until the thread gets `Stop`.
-        let _ = self.orders.send(order);
+        let _ = self.commands.send(send);
         self.parking.wake();
     }
 }
@@ -87,21 +87,23 @@ fn run(
     clock: SystemClock,
     syncs: &Syncs,
     serving: oneshot::Sender<()>,
-    orders: &Receiver<Order>,
+    commands: &Receiver<Command>,
 ) -> Stopped {
-    parking.take_place();
-    // A shard may hang in its disk, and heartbeats must go on.
+    parking.register_thread();
+    // This thread runs no worker inline, because a shard may hang on its disk while heartbeats must go on.
     InlineLimit::new(0).apply_to_this_thread();
+
     let (mut serving, mut handing_over) = (Some(serving), None);
     loop {
-        match orders.try_recv() {
-            Ok(Order::Stop) => break,
-            Ok(Order::HandOver(done)) => {
+        match commands.try_recv() {
+            Ok(Command::Stop) => break,
+            Ok(Command::HandOver(done)) => {
                 metadata.begin_hand_over();
                 handing_over = Some(done);
             }
             Err(_) => {}
         }
+
         exit_on_error(metadata.run(clock.now()));
         if let Some(serving) = serving.take_if(|_| metadata.is_ready_for_clients()) {
             // The receiver is gone if the node is already shutting down.
@@ -112,6 +114,7 @@ fn run(
         {
             let _ = done.send(());
         }
+
         match metadata.take_sync() {
             Some(job) => {
                 let synced = syncs.run(job);
@@ -120,6 +123,7 @@ fn run(
             None => parking.park(Some(metadata.next_timeout().since(clock.now().mono))),
         }
     }
+
     let epoch = metadata.broker_epoch();
     let (replica_manager, closed) = metadata.close(clock.now());
     exit_on_error(closed);
@@ -128,8 +132,8 @@ fn run(
 
 /// Logs a fatal error and exits with status 1.
 fn exit_on_error<T>(result: Result<T, String>) -> T {
-    result.unwrap_or_else(|sentence| {
-        tracing::error!("{sentence}");
+    result.unwrap_or_else(|message| {
+        tracing::error!("{message}");
         std::process::exit(1)
     })
 }

@@ -28,10 +28,10 @@ use tokio::task::{AbortHandle, LocalSet};
 use super::security::NodeSecurity;
 use login::Login;
 
-/// A response has at least one batch, whatever its size.
+/// The limit is high because a fetch response has at least one batch, whatever its size.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// The mirrors' thread. It sleeps while there is no mirror.
+/// The mirrors' thread, which sleeps while there is no mirror.
 pub struct MirrorThread {
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
@@ -52,7 +52,7 @@ struct PeerConnection {
 }
 
 impl MirrorThread {
-    /// `listener` is the inter-broker listener.
+    /// Starts the thread. `listener` is the inter-broker listener.
     ///
     /// # Errors
     /// The thread cannot be spawned.
@@ -73,6 +73,7 @@ impl MirrorThread {
                 permits: Permits::new(RESPONSE_BYTES_MAX),
             };
             let host = Rc::new(NodeHost { broker: broker.clone(), dirs, security, clock, limits });
+
             let tasks = LocalSet::new();
             tasks.spawn_local(mirror::run(broker, listener, host));
             let _ = tasks.block_on(&runtime, stopped);
@@ -82,7 +83,7 @@ impl MirrorThread {
         Ok(Self { stop, thread })
     }
 
-    /// Stops mirroring. The next leaders continue.
+    /// Stops mirroring on this broker. The next leaders of the partitions continue it.
     pub fn stop(self) {
         drop(self.stop);
         // A thread that panicked has aborted the process already.
@@ -100,12 +101,13 @@ impl mirror::Host for NodeHost {
     }
 
     fn connect(&self, address: &str, login: Option<&Properties>) -> Rc<dyn mirror::Connection> {
-        let (peer, clock, limits) =
-            (Peer::new(address, reports::mirrors::CLIENT_ID), self.clock, self.limits.clone());
+        let peer = Peer::new(address, reports::mirrors::CLIENT_ID);
+        let (clock, limits) = (self.clock, self.limits.clone());
         let login = login.map(|settings| Login::new(address, settings.clone(), self.broker.layers()));
         let (security, driven) = (self.security.clone(), peer.clone());
-        // The kernel sizes the socket buffers, which a long distance needs.
+        // The kernel's autotuning sizes the socket buffers, because a distant cluster needs large ones.
         let sockets = SocketOptions::default();
+
         let task = tokio::task::spawn_local(async move {
             let Some(login) = login else {
                 return keep_secured(driven, limits, clock, sockets, || {
@@ -122,7 +124,7 @@ impl mirror::Host for NodeHost {
     }
 
     fn on_stopped(&self) {
-        // The topics may hold connectors and queries.
+        // The topics that have just become writable may hold connectors and queries, for which a service must start.
         service_runtime::supervisor::look_for_work();
     }
 

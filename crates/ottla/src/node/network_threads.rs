@@ -4,13 +4,14 @@
 //!  a connection is woken ─► gathered: one queue ─► the runner, a single tokio task, polls it
 //!                        └► spread:   its own tokio task polls it, on any worker
 //! ```
-//! With several runnable tasks, tokio wakes another worker to steal some. At moderate load that costs a fifth of a node's
-//! CPU time, in wake-ups and cache misses. One runner leaves it nothing to steal. The [`governor`] decides when to spread.
+//! With several runnable tasks, tokio wakes another worker to steal some. At moderate load that costs a fifth of a
+//! node's CPU time, in wake-ups and cache misses. A single runner leaves the other workers nothing to steal. The
+//! [`governor`] decides when to spread.
 //!
 //! Invariants:
 //! - A woken connection is polled again, by one thread at a time, however often the mode changes
 //!   (`no_wake_up_is_lost_while_the_mode_changes`).
-//! - A connection that waits for the disk in [`aside`] holds up no other. One that computes for long does so only until
+//! - A connection that waits for the disk in [`run_blocking`] holds up no other. One that computes for long does so only until
 //!   the governor's next check (`a_long_poll_holds_up_no_other_connection`).
 
 mod governor;
@@ -33,12 +34,12 @@ use tokio::runtime::{Handle, Runtime, RuntimeFlavor};
 use super::inline_worker::InlineLimit;
 use governor::{Activity, Governor};
 
-/// They are started on demand, and end when they are idle.
+/// The limit of tokio's blocking threads, which are started on demand and end when they are idle.
 const BLOCKING_THREADS_MAX: usize = 512;
 /// The runner lets tokio look for socket events and timers after this many polls.
 const POLLS_PER_TURN: usize = 32;
 
-/// Bits of [`Task::state`]. A task without either waits for a wake-up.
+/// The bits of [`Task::state`]. A task with neither bit waits for a wake-up.
 const WOKEN: u8 = 1;
 const RUNNING: u8 = 2;
 
@@ -64,7 +65,8 @@ pub struct Spawner {
 
 /// Decides who polls a woken task.
 struct Scheduler {
-    /// Connections are spread unless this is 0: the governor counts once, and so does a runner that waits for the disk.
+    /// Connections are spread unless this count is 0. The governor can add one reason, and so can a runner that waits
+    /// for the disk.
     reasons_to_spread: AtomicUsize,
     queue: Mutex<Queue>,
     activity: Activity,
@@ -79,32 +81,36 @@ struct Queue {
 
 /// A connection's future, which the runner or its own tokio task polls.
 struct Task {
-    /// `None` once it has completed, or the runtime has shut down.
+    /// `None` once the future has completed, or the runtime has shut down.
     future: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
     state: AtomicU8,
-    /// Its own tokio task is to poll it next.
+    /// Whether the connection's own tokio task is to poll it next, instead of the runner.
     is_handed_over: AtomicBool,
     is_complete: AtomicBool,
+    /// The waker of the connection's own tokio task.
     own: Waker,
     scheduler: Arc<Scheduler>,
 }
 
-/// Drops a task's future with its tokio task. The future may hold its own waker.
+/// Drops a connection's future when its tokio task ends. Otherwise a future that holds its own waker would keep itself
+/// alive.
 struct Owner(Arc<Task>);
 
 impl NetworkThreads {
     /// Starts `workers` threads, of which all but one sleep until they are needed.
     pub fn start(workers: usize) -> io::Result<Self> {
-        // An append to a disk that hangs blocks its thread for good, and one must remain for heartbeats and votes.
+        // One worker never runs a shard inline: an append to a disk that hangs blocks its thread for good, and a
+        // thread must remain for heartbeats and votes.
         let inline_limit = InlineLimit::new(workers.saturating_sub(1).max(1));
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(workers)
-            // Each call in `aside` takes one, and with none left it would stall the other connections.
+            // Each call in `run_blocking` takes a blocking thread, and with none left it would stall the other connections.
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("network")
             .on_thread_start(move || inline_limit.apply_to_this_thread())
             .enable_all()
             .build()?;
+
         let handle = runtime.handle().clone();
         let scheduler = (workers > 1).then(|| Scheduler::start(&handle));
         let governor =
@@ -145,11 +151,12 @@ impl Spawner {
 }
 
 /// Runs a call that may block on disk. This thread's other connections and tasks move to another thread meanwhile.
-pub fn aside(call: &mut dyn FnMut()) {
+pub fn run_blocking(call: &mut dyn FnMut()) {
     if !Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread) {
         return call();
     }
-    // Taken, so that a nested call finds none.
+
+    // The scheduler is taken out, so that a nested call does not spread the connections a second time.
     let Some(scheduler) = RUNNER.take() else { return tokio::task::block_in_place(call) };
     scheduler.activity.set_runner_waits(true);
     scheduler.spread();
@@ -159,6 +166,7 @@ pub fn aside(call: &mut dyn FnMut()) {
     RUNNER.set(Some(scheduler));
 }
 
+/// The tokio task of one connection. It polls the connection only when that was handed over to it.
 async fn own_task(future: Pin<Box<dyn Future<Output = ()> + Send>>, scheduler: Arc<Scheduler>) {
     let own = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     let owner = Owner(Arc::new(Task {
@@ -169,6 +177,7 @@ async fn own_task(future: Pin<Box<dyn Future<Output = ()> + Send>>, scheduler: A
         own,
         scheduler,
     }));
+
     let task = &owner.0;
     poll_fn(|_| {
         if task.is_handed_over.swap(false, Ordering::AcqRel) {
@@ -190,7 +199,8 @@ impl Scheduler {
             activity: Activity::default(),
         });
         let shared = scheduler.clone();
-        // Tokio's budget is meant for one connection, and each limits its own turn.
+        // The runner is exempt from tokio's cooperative budget, which is meant for one connection. Each connection
+        // limits its own turn.
         handle.spawn(tokio::task::unconstrained(async move {
             loop {
                 poll_fn(|cx| shared.run_turn(cx.waker())).await;
@@ -213,6 +223,7 @@ impl Scheduler {
             task.poll();
             self.activity.on_gathered_poll();
         }
+
         RUNNER.set(None);
         self.activity.add_busy_time(start.elapsed());
         turn
@@ -229,12 +240,14 @@ impl Scheduler {
         if self.is_spread() {
             return task.hand_over();
         }
+
         let mut queue = self.queue.lock();
-        // Again, because `spread` may have emptied the queue since.
+        // The mode is checked again under the lock, because `spread` may have emptied the queue meanwhile.
         if self.is_spread() {
             drop(queue);
             return task.hand_over();
         }
+
         queue.tasks.push_back(task.clone());
         let runner = queue.idle_runner.take();
         drop(queue);
@@ -270,15 +283,17 @@ impl Task {
     fn poll(self: &Arc<Self>) {
         let before = self.state.swap(RUNNING, Ordering::AcqRel);
         assert_eq!(before, WOKEN, "a task is polled once for each time that it is scheduled");
+
         let waker = Waker::from(self.clone());
         let mut future = self.future.lock();
         let Some(running) = future.as_mut() else { return };
         if running.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
-            // It stays `RUNNING`, so that nothing schedules it again.
+            // The task stays `RUNNING`, so that nothing schedules it again.
             *future = None;
             self.is_complete.store(true, Ordering::Release);
             return self.own.wake_by_ref();
         }
+
         drop(future);
         if self.state.fetch_and(!RUNNING, Ordering::AcqRel) & WOKEN != 0 {
             self.scheduler.schedule(self);

@@ -4,7 +4,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Below this limit a busy node reopens files often and closes idle connections.
 const RECOMMENDED: u64 = 16_384;
-/// macOS reports no hard limit, but can refuse more than its `OPEN_MAX`.
+/// The limit to ask for if there is no hard limit. macOS reports none, but can refuse more than its `OPEN_MAX`.
 const WITHOUT_HARD_LIMIT: u64 = 10_240;
 
 /// The shares of the limit. The remaining sixth is for connections to other nodes, HTTP and short-lived files.

@@ -4,8 +4,8 @@ use std::sync::mpsc::{Receiver, channel};
 
 use super::Node;
 
-/// The parent sends one line: a value for [`base::config::SERVICE_URLS`], and if there is a schema registry, a tab
-/// and the URL at which the node can ask it.
+/// The parent process, which sends one line: a value for [`base::config::SERVICE_URLS`], and if there is a schema
+/// registry, a tab and the registry's URL.
 pub struct Parent {
     lines: Receiver<String>,
 }

@@ -1,5 +1,5 @@
-//! The threads of replication through the store. Producers wait for them, so they share neither the connections nor
-//! the low priority of tiered storage.
+//! The threads of replication through the object store. Producers wait for these threads, so they share neither the
+//! connections nor the low priority of tiered storage.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use tokio::runtime::Runtime;
 use super::worker_thread::WorkerThread;
 use crate::error::StartError;
 
-/// A request that the relay has abandoned frees its memory before the store is used again.
+/// The timeout of a request to the store. It is as long as a bypass, so that an abandoned request frees its memory
+/// before the store is used again.
 const CALL_TIMEOUT_MS: u64 = BYPASS_MS.unsigned_abs();
 
 /// The relay on this machine.
@@ -40,9 +41,11 @@ impl RelayThreads {
             .enable_all()
             .build()
             .map_err(StartError::spawning("the relay threads"))?;
+
         store.call_timeout_ms = store.call_timeout_ms.min(CALL_TIMEOUT_MS);
         let store = ObjectStorage::open_for_transit(&store, runtime.handle().clone())
             .map_err(|error| StartError::ObjectStore(error.into()))?;
+
         let thread = WorkerThread::default();
         let relay = Relay::new(Arc::new(store), settings, thread.waker());
         Ok((Self { runtime, thread }, relay))

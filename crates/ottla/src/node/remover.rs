@@ -1,7 +1,7 @@
 //! The thread of a log directory that unlinks deleted files.
 //!
-//! After each step it pauses for as long as that took, so that half of the disk's time is left for writes and fsyncs. It
-//! does not pause while the disk is nearly full.
+//! After each step the thread pauses for as long as the step took, so that half of the disk's time is left for writes
+//! and fsyncs. There is no pause while the disk is nearly full.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use broker::removal::Removal;
 
-/// A longer step has mostly waited for other I/O.
+/// The longest pause. A step that takes longer has mostly waited for other I/O.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The handle to the thread.

@@ -1,4 +1,4 @@
-//! The broker's client of the schema registry, for schema validation. Its thread starts at the first call.
+//! The broker's client of the schema registry, for schema validation. The client's thread starts at the first call.
 //!
 //! Invariants: each call completes once, within [`TIMEOUT`]. Only a response that is understood becomes a verdict.
 //! No schema is compiled and no data is decoded in this process.
@@ -23,7 +23,8 @@ use tokio::time::{Instant, timeout_at};
 use endpoint::{Endpoint, Failure};
 pub use settings::RegistrySettings;
 
-/// More than the registry works on a batch, and less than the broker holds a request, so that the producer learns the cause.
+/// The timeout of a call. It is longer than the registry works on a batch, and shorter than the broker holds a
+/// request, so that the producer learns the cause.
 const TIMEOUT: Duration = Duration::from_millis(4_700);
 const MESSAGE_BYTES_MAX: usize = 400;
 
@@ -107,6 +108,7 @@ impl Shared {
             Ok(Err(failure)) => return Err(Unavailable(failure.to_string())),
             Err(_) => return Err(Unavailable("the schema registry has not started".to_owned())),
         };
+
         let first = self.preferred.load(Ordering::Relaxed);
         let mut index = first;
         let mut causes = Vec::new();
@@ -118,6 +120,7 @@ impl Shared {
                 Ok(Err(failure)) => failure,
                 Err(_) => Failure::TimedOut,
             };
+
             causes.push(format!("the schema registry at {} {failure}", endpoint.origin()));
             index = (index + 1) % endpoints.len();
             self.preferred.store(index, Ordering::Relaxed);
@@ -128,7 +131,7 @@ impl Shared {
     }
 }
 
-/// Limits a message that has text from the registry.
+/// Cuts a message that has text from the registry to a bounded length.
 fn shortened(message: &str) -> &str {
     &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]
 }

@@ -54,6 +54,7 @@ impl NodeSecurity {
                 "super.users is set without authorizer.class.name, so every client may do everything"
             );
         }
+
         let (settings, files) = (relevant(&config.layers), Files::default());
         let loaded = Loaded::new(config, &settings, &files, clock.now().wall)?;
         loaded.problems.iter().for_each(|problem| tracing::error!("{problem}"));
@@ -61,6 +62,7 @@ impl NodeSecurity {
         for validator in loaded.validators() {
             load_keys(validator).await?;
         }
+
         let allowed_paths = files
             .directories()
             .into_iter()
@@ -77,6 +79,7 @@ impl NodeSecurity {
             audit_log: AuditLog::open(&all)?,
             clock,
         });
+
         security.publish_stores(&security.attempted.lock());
         Ok(security)
     }
@@ -102,24 +105,30 @@ impl NodeSecurity {
         if !self.current().is_secured {
             return;
         }
-        let (configured, mut keys_at, mut has_failed) = (Arc::new(Notify::new()), Instant::now(), false);
+        let configured = Arc::new(Notify::new());
         let notify = configured.clone();
         broker.on_configured(Box::new(move |_, _| notify.notify_one()));
+
+        let mut keys_loaded_at = Instant::now();
+        let mut has_failed = false;
         loop {
             let _timed_out = tokio::time::timeout(CHECK_INTERVAL, configured.notified()).await;
             self.reload(&broker.layers()).await;
-            let (current, age) = (self.current(), keys_at.elapsed());
+
+            let current = self.current();
+            let age = keys_loaded_at.elapsed();
             if age < KEY_REFRESH_MIN
                 || !(has_failed || current.validators().any(|validator| validator.needs_keys(age)))
             {
                 continue;
             }
-            (keys_at, has_failed) = (Instant::now(), false);
+            keys_loaded_at = Instant::now();
+            has_failed = false;
             for validator in current.validators() {
-                has_failed |= refresh_keys(validator)
-                    .await
-                    .inspect_err(|error| tracing::warn!("keeping the previous signing keys: {error}"))
-                    .is_err();
+                if let Err(error) = refresh_keys(validator).await {
+                    tracing::warn!("keeping the previous signing keys: {error}");
+                    has_failed = true;
+                }
             }
         }
     }
@@ -136,6 +145,7 @@ impl NodeSecurity {
         if attempted.0 == settings && !attempted.1.have_changed() {
             return;
         }
+
         *attempted = (settings, Files::within(self.allowed_paths.clone()));
         match self.load_successor(layers, &attempted.1) {
             Ok(next) => {
@@ -155,12 +165,14 @@ impl NodeSecurity {
         self.publish_stores(inputs);
     }
 
-    /// A refused key store must not keep a new CA out, or a removed one in.
+    /// Tries the new settings with the previous key stores. A key store that is refused must not keep a new CA out of
+    /// the trust store, or a removed one in it.
     fn reload_with_previous_keys(&self, layers: &Layers, (settings, attempted): &(Settings, Files)) {
         let (accepted, paths) = (self.accepted.lock().clone(), key_stores::key_store_paths(settings));
         let mut keys = accepted.1.clone();
         keys.retain(|path, _| paths.contains(&path.as_str()));
         let files = Files::within(self.allowed_paths.clone()).with(keys);
+
         let next = self.load_successor(layers, &files);
         // The refused attempt may have ended before it read the trust store.
         attempted.watch_also(&files);
@@ -172,6 +184,7 @@ impl NodeSecurity {
         }
     }
 
+    /// Loads the state for these layers, and checks that it may replace the current one.
     fn load_successor(&self, layers: &Layers, files: &Files) -> Result<Loaded> {
         let settings = relevant(layers);
         let mut dynamic = settings
@@ -184,6 +197,7 @@ impl NodeSecurity {
                 "{name}: URLs and config providers can be used only in the node's file"
             )));
         }
+
         let next = Loaded::new(&self.config, &settings, files, self.clock.now().wall)?;
         next.succeed(&self.current(), &settings).map(|()| next)
     }

@@ -22,16 +22,16 @@ use net::clock::SystemClock;
 use storage::flush::{SyncJob, Synced};
 use storage::log_start_job::LogStartJob;
 
-use super::cleaner::CleanerBell;
+use super::cleaner::CleanerWaker;
 use super::inline_worker::{Runner, Worker};
 use super::remover::Remover;
-use super::write_back::{Leisure, Syncs};
+use super::write_back::{BackgroundIo, Syncs};
 
 /// The maximum number of concurrent fsyncs per log directory.
 const SYNC_THREADS: usize = 2;
 /// The maximum number of partitions per log directory whose files are changed at once.
 const FILE_THREADS: usize = 4;
-/// The most that one shard, and all those of a log directory, cache of their latest batches.
+/// The most bytes of recent batches that one shard caches, and that all shards of a log directory cache together.
 const SHARD_CACHE_BYTES: usize = 2 << 20;
 const DIRECTORY_CACHE_BYTES: usize = 4 << 20;
 const POOLS_OUTLIVE_SHARDS: &str = "the threads of a pool live as long as a shard can send";
@@ -39,7 +39,7 @@ const POOLS_OUTLIVE_SHARDS: &str = "the threads of a pool live as long as a shar
 /// The shards of one log directory.
 pub struct ShardThreads {
     runners: Vec<Arc<Runner<ShardWorker>>>,
-    leisure: Leisure,
+    background_io: BackgroundIo,
     remover: Remover,
     threads: Vec<JoinHandle<()>>,
 }
@@ -76,7 +76,7 @@ impl SyncRequest {
 }
 
 impl ShardThreads {
-    /// Starts `count` shards for log directory `dir`. They wake `cleaner` when a log becomes compacted.
+    /// Starts `count` shards for log directory `dir`. A shard wakes `cleaner` when a log becomes compacted.
     ///
     /// # Errors
     /// A thread cannot be spawned.
@@ -85,16 +85,18 @@ impl ShardThreads {
         count: usize,
         clock: SystemClock,
         awaited: &Syncs,
-        cleaner: &CleanerBell,
+        cleaner: &CleanerWaker,
     ) -> io::Result<Self> {
-        let (leisure, thread) = Leisure::start(dir, awaited.clone())?;
+        let (background_io, thread) = BackgroundIo::start(dir, awaited.clone())?;
         let mut threads = vec![thread];
         let (remover, thread) = Remover::start(dir)?;
         threads.push(thread);
+
         let awaited = awaited.clone();
         let run_sync = move |request: SyncRequest| request.run(|job| awaited.run(job));
         let syncs = start_pool(&format!("sync-{dir}"), SYNC_THREADS, run_sync, &mut threads)?;
         let file_jobs = start_pool(&format!("files-{dir}"), FILE_THREADS, FileTask::run, &mut threads)?;
+
         let mut runners = Vec::new();
         for index in 0..count {
             let worker = ShardWorker {
@@ -102,7 +104,7 @@ impl ShardThreads {
                 effects: Effects::default(),
                 syncs: syncs.clone(),
                 file_jobs: file_jobs.clone(),
-                leisure: leisure.clone(),
+                background_io: background_io.clone(),
                 remover: remover.clone(),
                 cleaner: cleaner.clone(),
             };
@@ -111,19 +113,20 @@ impl ShardThreads {
             let name = format!("shard-{dir}-{index}");
             threads.push(std::thread::Builder::new().name(name).spawn(move || runner.run_to_end())?);
         }
-        Ok(Self { runners, leisure, remover, threads })
+        Ok(Self { runners, background_io, remover, threads })
     }
 
     /// Returns the queue of each shard.
     pub fn queues(&self) -> Vec<Arc<ShardQueue>> {
-        self.runners.iter().map(|runner| runner.entrance().clone()).collect()
+        self.runners.iter().map(|runner| runner.inbox().clone()).collect()
     }
 
     /// Closes the queues and waits until every shard has drained its queue.
     pub fn stop(self) {
-        self.leisure.stop();
-        drop(self.leisure);
+        self.background_io.stop();
+        drop(self.background_io);
         self.remover.stop();
+
         for runner in self.runners {
             runner.close();
         }
@@ -141,25 +144,27 @@ struct ShardWorker {
     effects: Effects,
     syncs: Sender<SyncRequest>,
     file_jobs: Sender<FileTask>,
-    leisure: Leisure,
+    background_io: BackgroundIo,
     remover: Remover,
-    cleaner: CleanerBell,
+    cleaner: CleanerWaker,
 }
 
 impl ShardWorker {
     fn start_syncs(&mut self, queue: &Arc<ShardQueue>) {
-        // These share one fsync, so they also share one run of the shard afterwards.
+        // The jobs that use the journal share one fsync. They form one request, so that they also share one run of the
+        // shard afterwards.
         let jobs: Vec<_> = self.effects.syncs.extract_if(.., |(_, job)| job.uses_journal()).collect();
         if !jobs.is_empty() {
             self.syncs.send(SyncRequest { queue: queue.clone(), jobs }).expect(POOLS_OUTLIVE_SHARDS);
         }
+
         for (slot, job) in self.effects.syncs.drain(..) {
             let is_awaited = job.is_awaited();
             let request = SyncRequest { queue: queue.clone(), jobs: vec![(slot, job)] };
             if is_awaited {
                 self.syncs.send(request).expect(POOLS_OUTLIVE_SHARDS);
             } else {
-                self.leisure.sync(request);
+                self.background_io.sync(request);
             }
         }
     }
@@ -167,14 +172,15 @@ impl ShardWorker {
 
 impl Worker for ShardWorker {
     type Item = Op;
-    type Entrance = ShardQueue;
+    type Inbox = ShardQueue;
 
-    fn queue(entrance: &ShardQueue) -> &Queue<Op> {
-        entrance
+    fn queue(inbox: &ShardQueue) -> &Queue<Op> {
+        inbox
     }
 
     fn run(&mut self, queue: &Arc<ShardQueue>, ops: &mut Vec<Op>, now: Now) {
         self.shard.run(ops, now, &mut self.effects);
+
         if !self.effects.syncs.is_empty() {
             self.start_syncs(queue);
         }
@@ -187,13 +193,15 @@ impl Worker for ShardWorker {
         while let Some(trim) = self.effects.journal_trims.pop() {
             self.file_jobs.send(FileTask::Trim(trim)).expect(POOLS_OUTLIVE_SHARDS);
         }
+
         for removal in self.effects.removals.drain(..) {
             self.remover.remove(removal);
         }
-        self.effects.write_backs.drain(..).for_each(|piece| self.leisure.write_back(piece));
+        self.effects.write_backs.drain(..).for_each(|piece| self.background_io.write_back(piece));
+
         self.effects.wake();
         if std::mem::take(&mut self.effects.has_compacted) {
-            self.cleaner.ring();
+            self.cleaner.wake();
         }
         for failure in self.effects.failures.drain(..) {
             tracing::error!(%failure, "a partition went offline because its disk failed");

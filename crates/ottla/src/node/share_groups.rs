@@ -23,7 +23,7 @@ pub struct ShareThreads {
 }
 
 impl ShareThreads {
-    /// Starts both.
+    /// Starts the coordinators and the worker.
     ///
     /// # Errors
     /// A thread cannot be spawned.
@@ -38,6 +38,7 @@ impl ShareThreads {
                 "group.share.persister.class.name={class} has no effect: Ottla loads no Java classes"
             );
         }
+
         let load_threads = usize::try_from(config.share_coordinator_threads).unwrap_or(1);
         let coordinators = CoordinatorThread::start(
             "share-state",
@@ -45,6 +46,7 @@ impl ShareThreads {
             load_threads,
             clock,
         )?;
+
         let worker =
             Runner::new(clock, Queue::new, |queue: &Arc<ShareQueue>| ShareWorker::new(queue.clone()));
         let own = worker.clone();
@@ -53,12 +55,12 @@ impl ShareThreads {
         Ok(Self { coordinators, worker, thread })
     }
 
-    /// The broker's handle to them.
+    /// Returns the broker's handle to the coordinators and the worker.
     pub fn handle(&self) -> Shares {
-        Shares::new(self.coordinators.queue().clone(), self.worker.entrance().clone())
+        Shares::new(self.coordinators.queue().clone(), self.worker.inbox().clone())
     }
 
-    /// Waits until they have handled what was submitted.
+    /// Waits until the worker and the coordinators have handled what was submitted.
     pub fn stop(self) {
         self.worker.close();
         // A panic has aborted the process already.
@@ -69,10 +71,10 @@ impl ShareThreads {
 
 impl Worker for ShareWorker {
     type Item = Event;
-    type Entrance = ShareQueue;
+    type Inbox = ShareQueue;
 
-    fn queue(entrance: &ShareQueue) -> &ShareQueue {
-        entrance
+    fn queue(inbox: &ShareQueue) -> &ShareQueue {
+        inbox
     }
 
     fn run(&mut self, _: &Arc<ShareQueue>, events: &mut Vec<Event>, now: Now) {

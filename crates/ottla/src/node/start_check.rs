@@ -1,6 +1,7 @@
 //! Applies the rules of a node's start to a configuration, for `ottla migrate check`. Nothing is started or written.
 //!
-//! Invariant: it refuses a file whose settings stop a start (`the_check_of_a_file_agrees_with_the_start`).
+//! Invariant: the check refuses every file whose settings would stop a start
+//! (`the_check_of_a_file_agrees_with_the_start`).
 
 use std::path::Path;
 
@@ -21,11 +22,13 @@ pub fn review(given: Properties, origin: Origin) -> NodeReview {
             return review;
         }
     };
+
     review.refusals.extend(unbuilt_security(&config));
     review.differences.extend(config.warnings());
     review
         .differences
         .extend(config.set_without_effect().into_iter().filter_map(|name| without_effect(&config, name)));
+
     match origin {
         Origin::File => match super::security::check_files(&config) {
             Ok(warnings) => review.differences.extend(warnings),
@@ -42,6 +45,7 @@ pub fn review(given: Properties, origin: Origin) -> NodeReview {
             )
         }));
     }
+
     if config.roles.broker && config.broker.remote_log_storage_system_enable {
         review_store(&config, origin, &mut review);
     }
@@ -53,6 +57,7 @@ fn validate(mut given: Properties, origin: Origin) -> Result<NodeConfig, String>
         given = ::security::config_providers::resolve_file(&given, net::system::SYSTEM)
             .map_err(|error| error.to_string())?;
     }
+
     if !given.contains_key("process.roles") {
         return Err("process.roles is not set, so Ottla would start a new cluster of its own".to_owned());
     }
@@ -61,7 +66,7 @@ fn validate(mut given: Properties, origin: Origin) -> Result<NodeConfig, String>
     Ok(settings.config)
 }
 
-/// Returns `None` for a Java class that either stops the start or is built in.
+/// Says that a config has no effect. Returns `None` if the config has its default value, or would stop the start.
 fn without_effect(config: &NodeConfig, name: &str) -> Option<String> {
     let definition = BROKER.get(name)?;
     let value = definition.parse(&config.layers.static_broker[name]).ok();
@@ -73,7 +78,8 @@ fn without_effect(config: &NodeConfig, name: &str) -> Option<String> {
     }
 }
 
-/// Checks the TLS and SASL settings that a broker describes. Its key stores and JAAS entries are not among them.
+/// Checks the TLS and SASL settings that a running broker describes. A broker does not describe its key stores and
+/// JAAS entries, so only the plugin classes can be checked.
 fn unsupported_plugins(config: &NodeConfig) -> Vec<String> {
     let settings = ::security::Settings::new(config.layers.static_broker.clone());
     let mut refusals = Vec::new();

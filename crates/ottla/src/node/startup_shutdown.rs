@@ -35,10 +35,10 @@ use super::log_dirs::{self, Threads};
 use super::logging;
 use super::metadata::MetadataThread;
 use super::mirrors::MirrorThread;
-use super::network_threads::{NetworkThreads, aside};
+use super::network_threads::{NetworkThreads, run_blocking};
 use super::open_file_limit::Budget;
 use super::relay::RelayThreads;
-use super::schema_registry::RegistryClient;
+use super::schema_registry::{RegistryClient, RegistrySettings};
 use super::scrubber::ScrubberThread;
 use super::security::NodeSecurity;
 use super::shards::ShardThreads;
@@ -52,16 +52,16 @@ use crate::error::{SettingsError, StartError};
 use crate::services::Context;
 
 /// The default address of `/metrics` and `/healthz`. It is not an error if this port is in use.
-const HTTP: &str = "127.0.0.1:9644";
+const DEFAULT_HTTP_ADDRESS: &str = "127.0.0.1:9644";
 /// The memory pool for large requests, shared by all connections, if `queued.max.request.bytes` sets no
 /// limit.
 const REQUEST_MEMORY: usize = 64 << 20;
-/// The lists of a request may take this part of the node's memory, but at least the minimum. Handling a request can take 25
-/// times as much.
+/// The decoded lists of one request may take this fraction of the node's memory, but at least `DECODED_REQUEST_MIN`.
+/// Handling a request can take 25 times as much memory as its lists.
 const DECODED_REQUEST_DIVISOR: u64 = 256;
 const DECODED_REQUEST_MIN: u64 = 4 << 20;
 /// The timeout of a controlled shutdown.
-const HAND_OVER: Duration = Duration::from_secs(30);
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running node.
 pub struct Node {
@@ -69,7 +69,7 @@ pub struct Node {
     broker: Arc<Broker>,
     address: String,
     data: String,
-    /// What its services use.
+    /// What the node's services need to know about it.
     for_services: Context,
     registry: Option<RegistryClient>,
     ready: Arc<AtomicBool>,
@@ -88,7 +88,7 @@ pub struct Node {
     watchdog: WorkerThread,
     dirs: Arc<LogDirs>,
     clock: SystemClock,
-    hands_over: bool,
+    uses_controlled_shutdown: bool,
     signals: StopSignals,
 }
 
@@ -101,52 +101,39 @@ impl Node {
         let clock = SystemClock::start();
         let config = settings.config;
         let budget = Budget::claim();
-        let network = NetworkThreads::start(network_thread_count(&config))
-            .map_err(StartError::spawning("the network threads"))?;
+        let network = start_network_threads(&config)?;
         let runtime = network.runtime();
-        limit_cold_reads(usize::try_from(config.broker.num_io_threads).unwrap_or(1));
-        read_aside(aside);
         let entered = runtime.enter();
+
+        // Keys and ports come before the disk, so that a mistake in them leaves the log directories untouched.
         let security = runtime.block_on(NodeSecurity::load(&config, clock))?;
         let bound = listeners::bind_all(&config)?;
-        let max_idle_ms = config.broker.connections_max_idle_ms;
-        let mut machine =
-            Machine::new(clock, network.spawner().clone(), max_idle_ms, budget.files, security.clone());
-        machine.peer_sockets = listeners::socket_options(&config, "replica.socket.receive.buffer.bytes");
-        let founding_note = if settings.by_itself {
-            None
-        } else {
-            runtime.block_on(super::founding::check(&config, &machine))?
-        };
+        let mut machine = create_machine(&config, &network, budget, &security, clock);
+
         let node::Node { broker, dirs, metadata } =
-            node::start(&config, registered(&config, &bound), &mut machine).map_err(StartError::Open)?;
-        if let Some(note) = founding_note {
-            broker.health().set_startup_note(note);
-        }
+            open_storage(&config, settings.is_single_node, &bound, &mut machine, runtime)?;
         broker.access().set_host(security.clone());
-        let registry = RegistryClient::new(&settings.registry);
-        if let Some(registry) = &registry {
-            broker.schema_checks().set_registry(Arc::new(registry.clone()));
-        }
-        if settings.by_itself {
+        let registry = attach_schema_registry(&broker, &settings.registry);
+        if settings.is_single_node {
             broker.wait_for_created_topics();
         }
         runtime.spawn(security.clone().watch(broker.clone()));
-        let threads = StartError::spawning("the log directory threads");
-        let movers = MoverThreads::start(&broker, clock).map_err(threads)?;
+
+        let spawn_error = StartError::spawning("the log directory threads");
+        let movers = MoverThreads::start(&broker, clock).map_err(spawn_error)?;
         let (serving, served) = oneshot::channel();
-        let (syncs, parking) = (machine.syncs.clone(), &machine.parking);
-        let metadata = MetadataThread::start(metadata, parking, clock, syncs, serving).map_err(threads)?;
+        let metadata =
+            MetadataThread::start(metadata, &machine.parking, clock, machine.syncs.clone(), serving)
+                .map_err(spawn_error)?;
+
         // Controller listeners accept connections first, because other nodes need the quorum to start.
-        let (controllers, clients) = bound.into_iter().partition(|bound| bound.context.is_controller);
-        let service = Serving::new(&broker, &config, clock, security.clone());
-        service.connections.set_descriptor_budget(budget.broker_connections);
-        service.of_controllers.set_descriptor_budget(budget.controller_connections);
+        let (controllers, clients): (_, Vec<_>) =
+            bound.into_iter().partition(|bound| bound.context.is_controller);
+        let service = Serving::new(&broker, &config, budget, clock, security.clone());
         service.listen(&network, controllers);
-        let watchdog = Watchdog::new(broker.clone(), &dirs, clock.now());
-        let client_sockets = service.service.client_sockets.clone();
-        let watchdog =
-            watchdog::start(watchdog, client_sockets, runtime.handle().clone(), clock).map_err(threads)?;
+        let watchdog = service.start_watchdog(&dirs, runtime).map_err(spawn_error)?;
+
+        // Joining the cluster may take indefinitely, so a signal must be able to end the wait.
         let mut signals = match settings.handles_signals {
             true => StopSignals::install().map_err(StartError::Signals)?,
             false => StopSignals::default(),
@@ -159,86 +146,44 @@ impl Node {
             // Clients must not be served with static settings that dynamic ones have replaced.
             runtime.block_on(security.reload(&broker.layers()));
         }
-        let cleaned = Arc::new(CleanerMetrics::default());
-        let Machine { bell, groups, transactions, shares, mut remote, relay, shards, .. } = machine;
-        let cleaner = CleanerThreads::start(bell, broker.clone(), dirs.clone(), clock, cleaned.clone())
-            .map_err(StartError::spawning("the log cleaner threads"))?;
-        let scrubber = ScrubberThread::start(broker.clone(), clock).map_err(threads)?;
+
+        let Machine { cleaner_waker, groups, transactions, shares, mut remote, relay, shards, .. } = machine;
+        let cleaner_metrics = Arc::new(CleanerMetrics::default());
+        let cleaner = CleanerThreads::start(
+            cleaner_waker,
+            broker.clone(),
+            dirs.clone(),
+            clock,
+            cleaner_metrics.clone(),
+        )
+        .map_err(StartError::spawning("the log cleaner threads"))?;
+        let scrubber = ScrubberThread::start(broker.clone(), clock).map_err(spawn_error)?;
+
+        // Backups, the balancer and the metrics are clients of the cluster, and log in as the services do.
         let address = clients.first().map_or_else(String::new, address_of);
-        let mut for_services = Context::new(&address, &config.log_dirs.join(","), settings.by_itself);
-        for_services.broker = (!clients.is_empty()).then_some(config.node_id);
-        (for_services.user_host, for_services.https) =
-            (security.http_users(&broker), security.https_settings());
-        for_services.users = for_services.user_host.clone().map(|users| users as _);
-        for_services.https_host = security.listeners_with_https_certificate().into_iter().find_map(|name| {
-            Some(clients.iter().find(|bound| bound.context.name == name)?.endpoint(&config.host_name).0)
-        });
-        if let Some(internal) =
-            clients.iter().find(|bound| bound.context.name == config.inter_broker_listener)
-            && (for_services.users.is_some() || security.current().is_secured)
-        {
-            for_services.client = super::security::client_settings(&config)?;
-            for_services.client.insert("bootstrap.servers".to_owned(), address_of(internal));
-        }
-        // Users log in to the first SASL listener, if there is one.
-        let protocol =
-            |bound: &Bound| config.protocol_of(&bound.context.name).unwrap_or(SecurityProtocol::Plaintext);
-        if let Some(bound) = clients.iter().find(|bound| protocol(bound).has_sasl()).or(clients.first()) {
-            let own = [
-                ("bootstrap.servers", address_of(bound)),
-                ("security.protocol", protocol(bound).name().to_owned()),
-            ];
-            let settings = for_services
-                .https
-                .clone()
-                .into_iter()
-                .chain(own.map(|(name, value)| (name.to_owned(), value)));
-            for_services.user_client = crate::services::without_credentials(settings.collect());
-        }
+        let for_services =
+            service_context(&config, settings.is_single_node, &address, &clients, &security, &broker)?;
         if let Some(remote) = &mut remote {
             remote.start(&broker, clock, &for_services.client).map_err(StartError::TieredStorage)?;
         }
-        let balancer = match for_services.broker {
-            Some(_) => Some(BalancerThread::start(&broker, &for_services.client)?),
-            None if config.broker.ottla_balancer_enable => {
-                tracing::warn!("ottla.balancer.enable has no effect on a node that is not a broker");
-                None
-            }
-            None => None,
-        };
-        broker.health().set_services(for_services.monitor.clone());
-        runtime.spawn(super::health_sampler::run(broker.clone(), clock));
-        runtime.spawn(super::housekeeping::run(broker.clone(), clock));
-        service.observe(runtime, settings.http, &for_services, cleaned)?;
+        let balancer = start_balancer(&config, &broker, &for_services)?;
+        start_periodic_tasks(&broker, &for_services, runtime, clock);
+        service.start_http(runtime, settings.http, &for_services, cleaner_metrics)?;
+
+        // Clients are admitted only now that the broker is registered and unfenced.
         service.listen(&network, clients);
-        let start_mirrors = || {
-            MirrorThread::start(
-                broker.clone(),
-                dirs.clone(),
-                config.inter_broker_listener.clone(),
-                security,
-                clock,
-            )
-        };
-        let mirrors = config
-            .roles
-            .broker
-            .then(start_mirrors)
-            .transpose()
-            .map_err(StartError::spawning("the mirror thread"))?;
+        let mirrors = start_mirrors(&config, &broker, &dirs, security, clock)?;
         drop(entered);
-        let data = config.log_dirs.join(", ");
         tracing::info!(node = %config.node_id, %address, cluster = dirs.cluster_id(), "serving");
-        let hands_over = config.broker.controlled_shutdown_enable;
-        let ready = service.ready;
+
         Ok(Self {
             network,
             address,
-            data,
+            data: config.log_dirs.join(", "),
             for_services,
             broker,
             registry,
-            ready,
+            ready: service.ready,
             metadata,
             groups,
             transactions,
@@ -254,7 +199,7 @@ impl Node {
             watchdog,
             dirs,
             clock,
-            hands_over,
+            uses_controlled_shutdown: config.broker.controlled_shutdown_enable,
             signals,
         })
     }
@@ -264,36 +209,38 @@ impl Node {
         &self.address
     }
 
-    /// Returns the context for its services.
+    /// Returns the context for the node's services.
     pub fn context(&self) -> Context {
         self.for_services.clone()
     }
 
-    /// Returns where it publishes the addresses of the services.
+    /// Returns where the node publishes the addresses of its services.
     pub fn service_urls(&self) -> &ServiceUrls {
         self.broker.service_urls()
     }
 
-    /// Returns what handles its requests.
+    /// Returns the broker, which handles the node's requests.
     pub fn broker(&self) -> &Broker {
         &self.broker
     }
 
-    /// Returns its client of the schema registry, if it has or expects a registry.
+    /// Returns the node's client of the schema registry, if it has or expects a registry.
     pub(super) fn registry(&self) -> Option<&RegistryClient> {
         self.registry.as_ref()
     }
 
-    /// Its log directories.
+    /// Returns the node's log directories, separated by commas.
     pub fn data(&self) -> &str {
         &self.data
     }
 
     /// Serves until SIGTERM or SIGINT, then stops cleanly.
-    pub fn run_until_told(mut self, services: crate::services::Services) {
+    pub fn run_until_stopped(mut self, services: crate::services::Services) {
         systemd::notify("READY=1");
         self.network.runtime().block_on(self.signals.received());
         systemd::notify("STOPPING=1");
+
+        // The services stop first, while the broker can still take their last records.
         drop(services);
         self.stop();
     }
@@ -303,15 +250,25 @@ impl Node {
     pub fn stop(self) {
         drop(self.broker);
         self.ready.store(false, Ordering::Release);
-        self.balancer.into_iter().for_each(BalancerThread::stop);
-        self.mirrors.into_iter().for_each(MirrorThread::stop);
-        if self.hands_over {
-            self.metadata.hand_over(HAND_OVER);
+        if let Some(balancer) = self.balancer {
+            balancer.stop();
+        }
+        if let Some(mirrors) = self.mirrors {
+            mirrors.stop();
+        }
+
+        // Leadership moves while the network still runs, so that the controller and the followers can be reached.
+        if self.uses_controlled_shutdown {
+            self.metadata.hand_over(CONTROLLED_SHUTDOWN_TIMEOUT);
         }
         self.watchdog.stop();
         // This closes listeners and connections. Operations that they have already queued still complete.
         self.network.stop(Duration::from_secs(5));
-        self.remote.into_iter().for_each(RemoteThreads::stop);
+
+        // Whatever submits work to the shards stops before the shards do.
+        if let Some(remote) = self.remote {
+            remote.stop();
+        }
         if let Some(relay) = self.relay {
             relay.stop();
         }
@@ -319,22 +276,159 @@ impl Node {
         self.movers.stop();
         self.scrubber.stop();
         let stopped = self.metadata.stop();
-        self.shares.into_iter().for_each(ShareThreads::stop);
-        self.transactions.into_iter().for_each(CoordinatorThread::stop);
-        self.groups.into_iter().for_each(CoordinatorThread::stop);
+        if let Some(shares) = self.shares {
+            shares.stop();
+        }
+        if let Some(transactions) = self.transactions {
+            transactions.stop();
+        }
+        if let Some(groups) = self.groups {
+            groups.stop();
+        }
+
+        // The logs are collected while the shards still run, because a parked replica needs its shard to release its log.
         let released = stopped.replica_manager.map(broker::replica_manager::ReplicaManager::release_all);
-        // A parked replica needs its shard until then.
         let logs = released.into_iter().flatten().collect();
         for shards in self.shards {
             shards.stop();
         }
-        // The only other reference belonged to the metadata thread, which has exited.
+
+        // The only other reference to the directories belonged to the metadata thread, which has exited.
         if let Ok(dirs) = Arc::try_unwrap(self.dirs) {
             // Log directory failures were logged where they occurred.
             let _ = dirs.close(&Threads, logs, stopped.epoch, self.clock.now());
         }
         tracing::info!("stopped");
     }
+}
+
+/// Starts the network threads, and tells the storage layer how to wait for the disk on one of them.
+fn start_network_threads(config: &NodeConfig) -> Result<NetworkThreads, StartError> {
+    let network = NetworkThreads::start(network_thread_count(config))
+        .map_err(StartError::spawning("the network threads"))?;
+    limit_cold_reads(usize::try_from(config.broker.num_io_threads).unwrap_or(1));
+    read_aside(run_blocking);
+    Ok(network)
+}
+
+/// Creates the environment in which the broker and the controller run. It has no threads of its own yet.
+fn create_machine(
+    config: &NodeConfig,
+    network: &NetworkThreads,
+    budget: Budget,
+    security: &Arc<NodeSecurity>,
+    clock: SystemClock,
+) -> Machine {
+    let max_idle_ms = config.broker.connections_max_idle_ms;
+    let mut machine =
+        Machine::new(clock, network.spawner().clone(), max_idle_ms, budget.files, security.clone());
+    machine.peer_sockets = listeners::socket_options(config, "replica.socket.receive.buffer.bytes");
+    machine
+}
+
+/// Locks and opens the log directories, and assembles the broker and the controller on them.
+fn open_storage(
+    config: &NodeConfig,
+    is_single_node: bool,
+    bound: &[Bound],
+    machine: &mut Machine,
+    runtime: &Runtime,
+) -> Result<node::Node, StartError> {
+    // This check comes first, because opening formats a controller's empty directories and so founds a cluster.
+    let founding_note =
+        if is_single_node { None } else { runtime.block_on(super::founding::check(config, machine))? };
+
+    let opened =
+        node::start(config, registered_listeners(config, bound), machine).map_err(StartError::Open)?;
+    if let Some(note) = founding_note {
+        opened.broker.health().set_startup_note(note);
+    }
+    Ok(opened)
+}
+
+/// Gives the broker its client for schema validation, if the node has or expects a schema registry.
+fn attach_schema_registry(broker: &Broker, settings: &RegistrySettings) -> Option<RegistryClient> {
+    let registry = RegistryClient::new(settings)?;
+    broker.schema_checks().set_registry(Arc::new(registry.clone()));
+    Some(registry)
+}
+
+/// Describes the node to its services: how they and their users reach the cluster, and who may log in to them.
+fn service_context(
+    config: &NodeConfig,
+    is_single_node: bool,
+    address: &str,
+    clients: &[Bound],
+    security: &Arc<NodeSecurity>,
+    broker: &Arc<Broker>,
+) -> Result<Context, StartError> {
+    let listener_named = |name: &str| clients.iter().find(|bound| bound.context.name == name);
+    let mut context = Context::new(address, &config.log_dirs.join(","), is_single_node);
+    context.broker = (!clients.is_empty()).then_some(config.node_id);
+
+    // The services' HTTP ports have the users and the certificate of the node.
+    context.user_host = security.http_users(broker);
+    context.users = context.user_host.clone().map(|users| users as _);
+    context.https = security.https_settings();
+    let https_listener = security.listeners_with_https_certificate().into_iter().find_map(listener_named);
+    context.https_host = https_listener.map(|bound| bound.endpoint(&config.host_name).0);
+
+    // In a secured cluster, the services connect as this node does to other brokers.
+    if let Some(internal) = listener_named(&config.inter_broker_listener)
+        && (context.users.is_some() || security.current().is_secured)
+    {
+        context.client = super::security::client_settings(config)?;
+        context.client.insert("bootstrap.servers".to_owned(), address_of(internal));
+    }
+
+    // Users log in to the first SASL listener, if there is one.
+    let protocol =
+        |bound: &Bound| config.protocol_of(&bound.context.name).unwrap_or(SecurityProtocol::Plaintext);
+    if let Some(bound) = clients.iter().find(|bound| protocol(bound).has_sasl()).or(clients.first()) {
+        let mut settings = context.https.clone();
+        settings.insert("bootstrap.servers".to_owned(), address_of(bound));
+        settings.insert("security.protocol".to_owned(), protocol(bound).name().to_owned());
+        context.user_client = crate::services::without_credentials(settings);
+    }
+    Ok(context)
+}
+
+/// Starts the balancer's thread on a broker, even if the balancer is disabled: a dynamic config may enable it later.
+fn start_balancer(
+    config: &NodeConfig,
+    broker: &Arc<Broker>,
+    context: &Context,
+) -> Result<Option<BalancerThread>, StartError> {
+    if context.broker.is_some() {
+        return BalancerThread::start(broker, &context.client).map(Some);
+    }
+    if config.broker.ottla_balancer_enable {
+        tracing::warn!("ottla.balancer.enable has no effect on a node that is not a broker");
+    }
+    Ok(None)
+}
+
+/// Starts the health checks, which also cover the services, and the upkeep of the process.
+fn start_periodic_tasks(broker: &Arc<Broker>, context: &Context, runtime: &Runtime, clock: SystemClock) {
+    broker.health().set_services(context.monitor.clone());
+    runtime.spawn(super::health_sampler::run(broker.clone(), clock));
+    runtime.spawn(super::housekeeping::run(broker.clone(), clock));
+}
+
+/// Starts the thread of the cluster mirrors, if the node is a broker.
+fn start_mirrors(
+    config: &NodeConfig,
+    broker: &Arc<Broker>,
+    dirs: &Arc<LogDirs>,
+    security: Arc<NodeSecurity>,
+    clock: SystemClock,
+) -> Result<Option<MirrorThread>, StartError> {
+    if !config.roles.broker {
+        return Ok(None);
+    }
+    let listener = config.inter_broker_listener.clone();
+    let mirrors = MirrorThread::start(broker.clone(), dirs.clone(), listener, security, clock);
+    mirrors.map(Some).map_err(StartError::spawning("the mirror thread"))
 }
 
 /// Waits until the node has joined the cluster; for a broker, until it is registered and unfenced.
@@ -352,36 +446,51 @@ struct Serving {
     service: Service,
     connections: Connections,
     /// The connections of controller listeners, which are counted separately against the same limits.
-    of_controllers: Connections,
+    controller_connections: Connections,
     ready: Arc<AtomicBool>,
 }
 
 impl Serving {
-    fn new(broker: &Arc<Broker>, node: &NodeConfig, clock: SystemClock, security: Arc<NodeSecurity>) -> Self {
+    /// Sets up the limits of connections and requests, which follow the broker's dynamic configs.
+    fn new(
+        broker: &Arc<Broker>,
+        node: &NodeConfig,
+        budget: Budget,
+        clock: SystemClock,
+        security: Arc<NodeSecurity>,
+    ) -> Self {
         let config = broker.config();
         let protected = (node.broker_listeners().count() > 1).then(|| node.inter_broker_listener.clone());
         let limits = connection_limits(&config, &broker.layers(), protected.clone());
-        let (connections, of_controllers) = (Connections::new(limits.clone()), Connections::new(limits));
+        let (connections, controller_connections) =
+            (Connections::new(limits.clone()), Connections::new(limits));
+        connections.set_descriptor_budget(budget.broker_connections);
+        controller_connections.set_descriptor_budget(budget.controller_connections);
+
         let protected_listener = protected.clone();
-        let followed = [connections.clone(), of_controllers.clone()];
+        let all_connections = [connections.clone(), controller_connections.clone()];
         broker.on_configured(Box::new(move |config, layers| {
             let limits = connection_limits(config, layers, protected.clone());
-            followed.iter().for_each(|connections| connections.set_limits(limits.clone()));
+            all_connections.iter().for_each(|connections| connections.set_limits(limits.clone()));
         }));
+
         broker.loggers().on_change(Box::new(logging::follow));
         broker.ask_about_log_dirs(Box::new(log_dirs::facts));
+
         if let Some(total) = crate::memory_limit::total() {
             broker
                 .limit_decoded_requests((total / DECODED_REQUEST_DIVISOR).max(DECODED_REQUEST_MIN) as usize);
         }
-        let budget = usize::try_from(config.queued_max_request_bytes).ok().filter(|budget| *budget > 0);
-        let request_memory = budget.unwrap_or(REQUEST_MEMORY);
+        let configured_memory =
+            usize::try_from(config.queued_max_request_bytes).ok().filter(|bytes| *bytes > 0);
+        let request_memory = configured_memory.unwrap_or(REQUEST_MEMORY);
         broker.schema_checks().set_request_memory(request_memory);
         let limits = Limits {
             request_max_bytes: usize::try_from(config.socket_request_max_bytes).unwrap_or(usize::MAX),
             max_idle_ms: config.connections_max_idle_ms,
             permits: Permits::new(request_memory),
         };
+
         let service = Service {
             broker: broker.clone(),
             limits,
@@ -391,13 +500,14 @@ impl Serving {
             closed: Arc::default(),
             client_sockets: Arc::default(),
         };
-        Self { service, connections, of_controllers, ready: Arc::default() }
+        Self { service, connections, controller_connections, ready: Arc::default() }
     }
 
+    /// Begins to accept connections on these listeners.
     fn listen(&self, network: &NetworkThreads, bound: Vec<Bound>) {
         for listener in bound {
             let is_controller = listener.context.is_controller;
-            let connections = if is_controller { &self.of_controllers } else { &self.connections };
+            let connections = if is_controller { &self.controller_connections } else { &self.connections };
             let spawner = network.spawner().clone();
             network.runtime().spawn(listeners::serve_all(
                 listener,
@@ -408,8 +518,15 @@ impl Serving {
         }
     }
 
+    /// Starts the thread that watches the log directories for stalled disks.
+    fn start_watchdog(&self, dirs: &Arc<LogDirs>, runtime: &Runtime) -> std::io::Result<WorkerThread> {
+        let Service { broker, clock, client_sockets, .. } = &self.service;
+        let watchdog = Watchdog::new(broker.clone(), dirs, clock.now());
+        watchdog::start(watchdog, client_sockets.clone(), runtime.handle().clone(), *clock)
+    }
+
     /// Starts the health and metrics endpoints.
-    fn observe(
+    fn start_http(
         &self,
         runtime: &Runtime,
         mut settings: Properties,
@@ -432,6 +549,7 @@ impl Serving {
                 &context.client,
             )?),
         };
+
         let address = settings.remove("address");
         if let Some(name) = settings.keys().find(|name| !Access::is_setting(name)) {
             return Err(SettingsError::UnknownHttpSetting(name.clone()).into());
@@ -443,7 +561,8 @@ impl Serving {
                 source: source.into(),
             })?
             .local_names_only(address.is_none());
-        match (access.listen(address.as_deref().unwrap_or(HTTP)), address) {
+
+        match (access.listen(address.as_deref().unwrap_or(DEFAULT_HTTP_ADDRESS)), address) {
             (Ok(listener), _) => {
                 let listener = tokio::net::TcpListener::from_std(listener)
                     .map_err(|error| StartError::Metrics(error.into()))?;
@@ -453,7 +572,9 @@ impl Serving {
                 return Err(StartError::HttpAddress { address, source });
             }
             (Err(_), None) => {
-                tracing::info!("no metrics page: {HTTP} is taken; set ottla.http.address for another one")
+                tracing::info!(
+                    "no metrics page: {DEFAULT_HTTP_ADDRESS} is taken; set ottla.http.address for another one"
+                )
             }
         }
         Ok(())
@@ -473,7 +594,7 @@ fn connection_limits(config: &BrokerConfig, layers: &Layers, protected: Option<S
     ConnectionLimits {
         max_connections: count(config.max_connections),
         per_listener: per_listener
-            .map(|(name, most)| (name, usize::try_from(most).unwrap_or(usize::MAX)))
+            .map(|(name, limit)| (name, usize::try_from(limit).unwrap_or(usize::MAX)))
             .collect(),
         protected_listener: protected,
         max_connections_per_ip: count(config.max_connections_per_ip),
@@ -493,7 +614,7 @@ fn address_of(bound: &Bound) -> String {
 }
 
 /// Returns the advertised endpoints of the broker's listeners, for its registration.
-fn registered(config: &NodeConfig, bound: &[Bound]) -> Vec<RegisteredListener> {
+fn registered_listeners(config: &NodeConfig, bound: &[Bound]) -> Vec<RegisteredListener> {
     let security = |name: &str| {
         let listener = config.listeners.iter().find(|listener| listener.name == name);
         listener.map_or(0, |listener| listener.security_protocol as i16)

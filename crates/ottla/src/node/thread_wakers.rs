@@ -20,7 +20,7 @@ impl Wake for Parked {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        // No thread is registered yet. That is safe: it checks for work before it first parks.
+        // If no thread is registered yet, nothing is lost: the thread checks for work before it first parks.
         if let Some(thread) = self.0.get() {
             thread.unpark();
         }
@@ -28,18 +28,18 @@ impl Wake for Parked {
 }
 
 impl Parking {
-    /// Wakes the thread that parks here.
+    /// Returns a waker for the thread that parks here.
     pub fn waker(&self) -> Waker {
         Waker::from(self.thread.clone())
     }
 
-    /// Wakes it at once.
+    /// Wakes the thread that parks here.
     pub fn wake(&self) {
         self.thread.wake_by_ref();
     }
 
-    /// Registers the calling thread as the one to wake. It must check for work before it first parks.
-    pub fn take_place(&self) {
+    /// Registers the calling thread as the one to wake. That thread must check for work before it first parks.
+    pub fn register_thread(&self) {
         let _ = self.thread.0.set(std::thread::current());
     }
 

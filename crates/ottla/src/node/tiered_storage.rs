@@ -17,10 +17,10 @@ use tokio::runtime::Runtime;
 use super::worker_thread::WorkerThread;
 use crate::error::StartError;
 
-/// How far the threads that use a bucket yield to those that serve clients.
+/// How much nicer the threads that use a bucket are than those that serve clients.
 const NICE_INCREMENT: i32 = 10;
 
-/// Tiered storage on this machine.
+/// The threads of this node's tiered storage, and the store that they use.
 pub struct RemoteThreads {
     runtime: Runtime,
     store: ObjectStorage,
@@ -35,23 +35,32 @@ impl RemoteThreads {
     /// # Errors
     /// The remote storage or its runtime cannot be set up.
     pub fn open(settings: RemoteSettings) -> Result<(Self, Arc<TieredStorage>), StartError> {
-        settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in &settings.warnings {
+            tracing::warn!("{warning}");
+        }
+
         let is_bucket = !matches!(settings.backend, Backend::Directory(_));
         let priority = if is_bucket { priority_below_clients() } else { None };
         let runtime = runtime(priority).map_err(StartError::spawning("the tiered storage threads"))?;
         let store = ObjectStorage::open(&settings, runtime.handle().clone())
             .map_err(|error| StartError::ObjectStore(error.into()))?;
-        let own = Self {
+
+        let threads = Self {
             runtime,
             store,
             key_prefix: settings.key_prefix.clone(),
             orphan_grace_ms: settings.orphan_grace_ms,
             thread: WorkerThread::default(),
         };
-        let tiers = TieredStorage::new(Arc::new(own.store.clone()), settings, own.thread.waker());
-        let (store, prefix) = (own.store.clone(), own.key_prefix.clone());
-        tiers.read_saved_ends_with(super::saved_ends::reader(store, prefix, own.runtime.handle().clone()));
-        Ok((own, tiers))
+
+        let tiers = TieredStorage::new(Arc::new(threads.store.clone()), settings, threads.thread.waker());
+        let (store, prefix) = (threads.store.clone(), threads.key_prefix.clone());
+        tiers.read_saved_ends_with(super::saved_ends::reader(
+            store,
+            prefix,
+            threads.runtime.handle().clone(),
+        ));
+        Ok((threads, tiers))
     }
 
     /// Starts the worker and the backup. `client` has the settings with which this node reaches its cluster.
@@ -66,6 +75,7 @@ impl RemoteThreads {
             worker.run(now);
             worker.next_timeout()
         })?;
+
         let config = broker.config();
         if let Ok(interval_ms @ 1..) = u64::try_from(config.ottla_backup_interval_ms) {
             let backup = Backup::new(
@@ -77,6 +87,7 @@ impl RemoteThreads {
             .without_records_of(config.ottla_backup_compacted_exclude.clone())
             .keeping_deleted_topics_ms(self.orphan_grace_ms)
             .with_interval_ms(config.ottla_backup_interval_ms);
+
             let target = Target::take(&mut client.clone()).map_err(io::Error::other)?;
             self.runtime.spawn(back_up(backup, target, Duration::from_millis(interval_ms), broker.clone()));
             let (store, prefix) = (self.store.clone(), self.key_prefix.clone());
@@ -92,21 +103,25 @@ impl RemoteThreads {
     }
 }
 
+/// Runs a backup after each `interval`, forever, and publishes the problems of the last round to the broker.
 async fn back_up(backup: Backup, target: Target, interval: Duration, broker: Arc<Broker>) {
     let backup = Arc::new(backup);
     loop {
         tokio::time::sleep(interval).await;
         let (backup, session) = (backup.clone(), Session::new(target.clone()));
-        // A task of its own, so that a panic ends only this round.
+        // The round is a task of its own, so that a panic ends only this round.
         let problems = match tokio::spawn(async move { backup.run(&session).await }).await {
-            Ok(Ok(left_out)) => left_out
+            Ok(Ok(omissions)) => omissions
                 .into_iter()
                 .map(|what| format!("the backup to tiered storage leaves out {what}"))
                 .collect(),
             Ok(Err(error)) => vec![format!("the backup to tiered storage failed: {error}")],
             Err(error) => vec![format!("the backup to tiered storage failed: {error}")],
         };
-        broker.tiered_storage().iter().for_each(|tiers| tiers.set_backup_problems(problems.clone()));
+
+        if let Some(tiers) = broker.tiered_storage() {
+            tiers.set_backup_problems(problems);
+        }
     }
 }
 
@@ -115,10 +130,13 @@ fn priority_below_clients() -> Option<i32> {
     if base::platform::is_portable() {
         return None;
     }
-    getpriority_process(None).ok().map(|own| own + NICE_INCREMENT)
+    getpriority_process(None).ok().map(|current| current + NICE_INCREMENT)
 }
 
-/// `priority` is absolute, because a thread inherits that of the thread that starts it.
+/// Builds the runtime for requests to the store.
+///
+/// `priority` is an absolute nice value and not an increment, because a thread inherits the value of the thread that
+/// starts it.
 fn runtime(priority: Option<i32>) -> io::Result<Runtime> {
     let threads =
         std::thread::available_parallelism().map_or(1, |cores| (usize::from(cores) / 2).clamp(1, 4));

@@ -14,11 +14,12 @@ use tokio::runtime::Handle;
 
 use super::worker_thread::WorkerThread;
 
-/// The sockets of clients. A connection cannot close its own while its thread hangs in an append.
+/// The sockets of all clients, with their peers. The watchdog closes them, because a connection cannot close its own
+/// socket while its thread hangs in an append.
 #[derive(Default)]
 pub struct ClientSockets(Mutex<HashMap<RawFd, SocketAddr>>);
 
-/// Keeps a socket in [`ClientSockets`].
+/// Keeps a socket in [`ClientSockets`] until this guard is dropped.
 pub(super) struct ListedSocket {
     sockets: Arc<ClientSockets>,
     descriptor: RawFd,
@@ -34,14 +35,14 @@ impl ClientSockets {
     #[expect(unsafe_code, reason = "a duplicate of each descriptor would halve the limit on connections")]
     fn shut_down_all(&self) {
         for (descriptor, peer) in &*self.0.lock() {
-            // SAFETY: it may have been closed a moment ago. Duplicating it then fails, or gives another file, which the
-            // comparison leaves alone.
+            // SAFETY: the descriptor may have been closed a moment ago. Duplicating it then fails, or gives another
+            // file, which the comparison of peers leaves alone.
             let Ok(duplicate) = unsafe { BorrowedFd::borrow_raw(*descriptor) }.try_clone_to_owned() else {
                 continue;
             };
             let stream = std::net::TcpStream::from(duplicate);
             if stream.peer_addr().is_ok_and(|address| address == *peer) {
-                // The client may have closed it.
+                // The client may have closed the connection already.
                 let _ = stream.shutdown(std::net::Shutdown::Both);
             }
         }
@@ -58,7 +59,7 @@ impl Drop for ListedSocket {
     }
 }
 
-/// Starts the thread.
+/// Starts the watchdog's thread. Events are logged on `runtime`, so that a hanging log file cannot block the watchdog.
 pub(super) fn start(
     mut watchdog: Watchdog,
     sockets: Arc<ClientSockets>,

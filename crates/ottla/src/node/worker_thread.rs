@@ -11,7 +11,7 @@ use net::clock::SystemClock;
 
 use super::thread_wakers::Parking;
 
-/// Its waker can be handed out before it starts.
+/// The handle of a worker's thread. The waker can be handed out before the thread starts.
 #[derive(Default)]
 pub(super) struct WorkerThread {
     parking: Parking,
@@ -24,7 +24,8 @@ impl WorkerThread {
         self.parking.waker()
     }
 
-    /// `work` returns when it must be called next, even without a wake-up.
+    /// Starts the thread, which calls `work` after each wake-up. `work` returns the time at which it must be called
+    /// even without one.
     pub(super) fn start(
         &mut self,
         name: &str,
@@ -34,7 +35,7 @@ impl WorkerThread {
         let parking = self.parking.clone();
         let is_stopped = self.is_stopped.clone();
         let run = move || {
-            parking.take_place();
+            parking.register_thread();
             while !is_stopped.load(Ordering::Acquire) {
                 let next_timeout = work(clock.now());
                 parking.park(next_timeout.map(|at| at.since(clock.now().mono)));

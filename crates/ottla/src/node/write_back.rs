@@ -6,8 +6,8 @@
 //!     └────► write-back and background fsyncs, in order ─► this thread
 //! ```
 //! Invariant: write-back keeps pace with appends, but yields to foreground fsyncs (those that a request waits
-//! for). While these are active, each chunk is delayed by up to [`PAUSE`], unless the backlog has reached
-//! [`LEFT_MAX`].
+//! for). While these are active, each chunk is delayed by up to [`CHUNK_DELAY_MAX`], unless the backlog has reached
+//! [`BACKLOG_MAX_BYTES`].
 
 use std::io;
 use std::sync::Arc;
@@ -24,29 +24,29 @@ use storage::write_back::WriteBack;
 use super::shards::SyncRequest;
 
 /// Foreground fsyncs count as active for this long after the last one, since another is likely to follow.
-const EXPECTED: Duration = Duration::from_millis(50);
+const FSYNC_ACTIVE_WINDOW: Duration = Duration::from_millis(50);
 /// The maximum delay of a write-back chunk while foreground fsyncs are active.
-const PAUSE: Duration = Duration::from_millis(100);
+const CHUNK_DELAY_MAX: Duration = Duration::from_millis(100);
 /// The backlog at which write-back stops yielding: the kernel would otherwise flush it all in one burst.
-const LEFT_MAX: u64 = 2 << 30;
+const BACKLOG_MAX_BYTES: u64 = 2 << 30;
 
 /// Tracks the foreground fsyncs of the whole process.
 #[derive(Clone)]
 pub struct Syncs {
     clock: SystemClock,
-    awaited: Arc<Awaited>,
+    foreground: Arc<ForegroundFsyncs>,
 }
 
 #[derive(Default)]
-struct Awaited {
-    under_way: AtomicUsize,
+struct ForegroundFsyncs {
+    in_flight: AtomicUsize,
     /// When the last foreground fsync completed, in nanoseconds of the monotonic clock.
-    ended: AtomicU64,
+    last_completed: AtomicU64,
 }
 
 /// The handle to the background I/O thread.
 #[derive(Clone)]
-pub struct Leisure {
+pub struct BackgroundIo {
     sender: Sender<Task>,
     shared: Arc<Shared>,
 }
@@ -54,7 +54,7 @@ pub struct Leisure {
 #[derive(Default)]
 struct Shared {
     /// Bytes that wait to be written back.
-    left: AtomicU64,
+    backlog_bytes: AtomicU64,
     stopping: AtomicBool,
 }
 
@@ -66,26 +66,27 @@ enum Task {
 impl Syncs {
     /// Creates a tracker with no fsync in flight.
     pub fn new(clock: SystemClock) -> Self {
-        Self { clock, awaited: Arc::default() }
+        Self { clock, foreground: Arc::default() }
     }
 
     /// Runs a foreground fsync on the calling thread.
     pub fn run(&self, job: SyncJob) -> Synced {
-        self.awaited.under_way.fetch_add(1, Ordering::Relaxed);
+        self.foreground.in_flight.fetch_add(1, Ordering::Relaxed);
         let synced = job.run();
-        self.awaited.ended.store(self.clock.now().mono.0, Ordering::Relaxed);
-        self.awaited.under_way.fetch_sub(1, Ordering::Relaxed);
+        self.foreground.last_completed.store(self.clock.now().mono.0, Ordering::Relaxed);
+        self.foreground.in_flight.fetch_sub(1, Ordering::Relaxed);
         synced
     }
 
-    fn are_awaited(&self) -> bool {
-        let ended = MonoTime(self.awaited.ended.load(Ordering::Relaxed));
-        let is_recent = ended != MonoTime::default() && self.clock.now().mono.since(ended) < EXPECTED;
-        is_recent || self.awaited.under_way.load(Ordering::Relaxed) > 0
+    fn is_foreground_active(&self) -> bool {
+        let last_completed = MonoTime(self.foreground.last_completed.load(Ordering::Relaxed));
+        let is_recent = last_completed != MonoTime::default()
+            && self.clock.now().mono.since(last_completed) < FSYNC_ACTIVE_WINDOW;
+        is_recent || self.foreground.in_flight.load(Ordering::Relaxed) > 0
     }
 }
 
-impl Leisure {
+impl BackgroundIo {
     /// Starts the thread of log directory number `dir`.
     ///
     /// # Errors
@@ -93,15 +94,15 @@ impl Leisure {
     pub fn start(dir: usize, syncs: Syncs) -> io::Result<(Self, JoinHandle<()>)> {
         let (sender, tasks) = channel();
         let shared = Arc::new(Shared::default());
-        let of_thread = shared.clone();
-        let run = move || run(&tasks, &of_thread, &syncs);
+        let thread_shared = shared.clone();
+        let run = move || run(&tasks, &thread_shared, &syncs);
         let thread = std::thread::Builder::new().name(format!("write-back-{dir}")).spawn(run)?;
         Ok((Self { sender, shared }, thread))
     }
 
     /// Queues a byte range for write-back.
     pub fn write_back(&self, piece: WriteBack) {
-        self.shared.left.fetch_add(piece.size_bytes(), Ordering::Relaxed);
+        self.shared.backlog_bytes.fetch_add(piece.size_bytes(), Ordering::Relaxed);
         self.send(Task::WriteBack(piece));
     }
 
@@ -120,6 +121,7 @@ impl Leisure {
     }
 }
 
+/// Runs the queued tasks in order, until every sender has been dropped.
 fn run(tasks: &Receiver<Task>, shared: &Shared, syncs: &Syncs) {
     let is_stopping = || shared.stopping.load(Ordering::Relaxed);
     for task in tasks {
@@ -127,17 +129,18 @@ fn run(tasks: &Receiver<Task>, shared: &Shared, syncs: &Syncs) {
             _ if is_stopping() => {}
             Task::WriteBack(piece) => {
                 let mut waited = Duration::ZERO;
-                while waited < PAUSE
-                    && shared.left.load(Ordering::Relaxed) < LEFT_MAX
-                    && syncs.are_awaited()
+                while waited < CHUNK_DELAY_MAX
+                    && shared.backlog_bytes.load(Ordering::Relaxed) < BACKLOG_MAX_BYTES
+                    && syncs.is_foreground_active()
                     && !is_stopping()
                 {
                     const STEP: Duration = Duration::from_millis(5);
                     std::thread::sleep(STEP);
                     waited += STEP;
                 }
+
                 piece.run();
-                shared.left.fetch_sub(piece.size_bytes(), Ordering::Relaxed);
+                shared.backlog_bytes.fetch_sub(piece.size_bytes(), Ordering::Relaxed);
             }
             Task::Sync(request) => request.run(SyncJob::run),
         }

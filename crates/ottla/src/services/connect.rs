@@ -32,16 +32,19 @@ fn access(properties: &Properties) -> Result<http_server::Settings, ServiceError
     connect::rest::access_settings(properties).map_err(|error| ServiceError::Failed(error.to_string()))
 }
 
-/// Without `connector.allowed.paths`, connectors may create files beside the denied ones, which the kernel cannot tell apart.
+/// Returns the paths that Connect may change. Without `connector.allowed.paths` that is all of them: connectors may
+/// then create files beside the denied ones, and the kernel cannot tell the two apart.
 fn writable(context: &Context, properties: &Properties) -> Option<Vec<PathBuf>> {
     let allowed = properties.get("connector.allowed.paths")?.split(',').map(str::trim);
     let mut paths: Vec<_> = allowed.filter(|path| !path.is_empty()).map(PathBuf::from).collect();
     if paths.is_empty() {
         return None;
     }
-    // The first call writes to the data directory. If it fails, so does the start.
+
+    // The first call of `presets` writes to the data directory. If that fails, so does the start of the service.
     let presets = kafka_tools::connect::presets("", &context.data).unwrap_or_default();
-    let offsets = [properties, &presets].into_iter().find_map(|one| one.get("offset.storage.file.filename"));
+    let offsets =
+        [properties, &presets].into_iter().find_map(|settings| settings.get("offset.storage.file.filename"));
     paths.extend(offsets.map(PathBuf::from).filter(|file| context.transient_connectors || file.exists()));
     paths.push(std::env::temp_dir());
     Some(paths)
@@ -86,9 +89,11 @@ fn build(
         // In a configured cluster, connectors read files and the environment only if the operator says so.
         properties.entry("config.providers".to_owned()).or_default();
     }
+
     if context.users.is_some() || !context.https.is_empty() {
         path_policy::deny(files_of_node(context));
     }
+
     let properties: Properties = context.client.clone().into_iter().chain(properties).collect();
     Ok(Box::new(Connect {
         client: super::take_client(context, &mut properties.clone(), "")?,
@@ -99,12 +104,13 @@ fn build(
     }))
 }
 
-/// The keys, configuration and data of a secured node.
+/// Returns the paths of a secured node's keys, configuration and data, which connectors must not touch.
 fn files_of_node(context: &Context) -> Vec<PathBuf> {
     let mut files: Vec<_> =
         context.arguments.iter().map(PathBuf::from).filter(|path| path.is_file()).collect();
     let configs: Vec<_> =
         files.iter().filter_map(|file| connect::files::read_properties(file).ok()).collect();
+
     for settings in configs.iter().chain([&context.client, &context.https]) {
         files.extend(
             path_policy::key_files(settings).iter().filter_map(|key| key.parent().map(Path::to_owned)),
@@ -118,6 +124,7 @@ fn files_of_node(context: &Context) -> Vec<PathBuf> {
                 .map(|(_, file)| file.into()),
         );
     }
+
     let cluster =
         context.data.parent().filter(|directory| kafka_tools::cluster::admin_file(directory).is_some());
     files.extend(cluster.filter(|_| context.data.ends_with("services")).map(Path::to_owned));
@@ -153,6 +160,7 @@ impl Service for Connect {
                 properties.extend(STORAGE.map(|(name, value)| (name.to_owned(), value.to_owned())));
             }
             let properties = variables::apply(properties, &variables::read(), &self.properties);
+
             let surroundings = Surroundings {
                 plugins: connectors::PLUGINS,
                 providers: None,
@@ -161,6 +169,7 @@ impl Service for Connect {
             let worker = connect::embedded::start(&properties, surroundings, listener, self.access.clone())
                 .await
                 .map_err(|error| error.to_string())?;
+
             let herder = worker.herder.clone();
             super::process::report_findings(move || herder.findings());
             Ok(Box::pin(worker.stop()) as Step<'static, ()>)

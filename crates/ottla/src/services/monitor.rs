@@ -12,21 +12,21 @@ use super::memory::{self, Allowance};
 /// How long `/readyz` mentions a failure.
 const RECENT: Duration = Duration::from_secs(3600);
 
-/// A restarted service counts as repaired once it has run for so long.
+/// A restarted service counts as repaired once it has run for this long.
 const PROBATION: Duration = Duration::from_secs(10);
-/// A service that has answered no ping for so long hangs.
+/// A service that has answered no ping for this long is reported as hanging.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// Why a service's process ended.
 #[derive(Clone, Copy)]
 pub enum Reason {
-    /// It exceeded its memory limit.
+    /// The process exceeded its memory limit.
     Memory,
-    /// It stopped responding.
+    /// The process stopped responding.
     Stall,
-    /// A signal ended it, or it exited without a report.
+    /// A signal ended the process, or it exited without a report.
     Crash,
-    /// It could not start, or a background task panicked.
+    /// The service could not start, or a background task panicked.
     Error,
 }
 
@@ -43,24 +43,24 @@ impl Reason {
 pub struct Status {
     pub name: &'static str,
     pub is_running: bool,
-    /// In bytes.
+    /// The memory that the process uses, in bytes.
     pub memory: u64,
-    /// By [`Reason`].
+    /// The number of restarts, indexed by [`Reason`].
     pub restarts: [u64; Reason::ALL.len()],
     memory_weight: u64,
     last_failure: Option<(Instant, String)>,
-    /// Of its current or last process.
+    /// When the current or last process started.
     started_at: Option<Instant>,
-    /// The first of the failures from which it has not recovered.
+    /// When the first failure occurred from which the service has not recovered.
     failing_since: Option<Instant>,
-    /// For how long it has not answered pings.
+    /// For how long the service has not answered pings.
     silence: Duration,
-    /// What it has last reported about its connectors, queries and views.
+    /// What the service has last reported about its connectors, queries and views.
     findings: Arc<[Finding]>,
 }
 
 impl Status {
-    /// Returns why it is down, and for how long.
+    /// Returns why the service is down and for how long, or `None` if it is healthy.
     fn outage(&self) -> Option<(String, Duration)> {
         if self.silence >= SILENCE_MAX {
             return Some(("its process does not respond".to_owned(), self.silence));
@@ -92,8 +92,8 @@ impl Monitor {
     pub fn problems(&self) -> Vec<String> {
         let line = |service: &Status| {
             let (at, message) = service.last_failure.as_ref().filter(|(at, _)| at.elapsed() < RECENT)?;
-            let (name, age, total) =
-                (service.name, at.elapsed().as_secs(), service.restarts.iter().sum::<u64>());
+            let (name, age) = (service.name, at.elapsed().as_secs());
+            let total: u64 = service.restarts.iter().sum();
             Some(format!(
                 "the service {name} failed {age} s ago (restart {total}): {}",
                 message.replace(char::is_control, " ")
@@ -145,16 +145,20 @@ impl Monitor {
     /// Records the memory of a running service.
     pub(super) fn record_memory(&self, index: usize, bytes: u64) -> Allowance {
         let mut services = self.services.lock();
-        (services[index].is_running, services[index].memory) = (true, bytes);
-        let usage: Vec<_> = services.iter().map(|one| (one.memory_weight, one.memory)).collect();
+        services[index].is_running = true;
+        services[index].memory = bytes;
+
+        let usage: Vec<_> = services.iter().map(|service| (service.memory_weight, service.memory)).collect();
         memory::allowance(self.memory_limit(), &usage, index)
     }
 
     pub(super) fn record_exit(&self, index: usize, failure: Option<&(Reason, String)>) {
         let service = &mut self.services.lock()[index];
-        (service.is_running, service.memory) = (false, 0);
+        service.is_running = false;
+        service.memory = 0;
         service.silence = Duration::ZERO;
         service.findings = Arc::default();
+
         service.failing_since = failure.map(|_| service.failing_since.unwrap_or_else(Instant::now));
         if let Some((reason, message)) = failure {
             service.restarts[*reason as usize] += 1;

@@ -47,6 +47,8 @@ pub struct Limits {
 impl Limits {
     pub const PREFIX: &str = "ottla.services.";
 
+    /// Parses the settings, which are given without [`Self::PREFIX`].
+    ///
     /// # Errors
     /// An unknown setting, or an invalid value.
     pub fn parse(mut settings: Properties) -> Result<Self, SettingsError> {
@@ -57,6 +59,7 @@ impl Limits {
             };
             settings.remove(name).map(parse).transpose()
         };
+
         let limits = Self {
             memory: number(MEMORY, 32 << 20)?,
             stall_timeout: number(STALL_TIMEOUT, 1000)?.map(Duration::from_millis),
@@ -76,7 +79,7 @@ impl Limits {
         })
     }
 
-    /// For a node without services.
+    /// Warns if a limit is set. This is for a node without services.
     pub fn warn_of_no_effect(&self) {
         if *self != Self::default() {
             tracing::warn!("{}* has no effect: ottla.services names no service", Self::PREFIX);

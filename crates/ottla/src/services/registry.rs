@@ -25,11 +25,13 @@ fn build(
     mut properties: Properties,
     access: Access,
 ) -> Result<Box<dyn Service>, ServiceError> {
-    let (mut options, mut level) =
-        (super::take_client(context, &mut properties, KIND.client_prefix)?.map(Options::new), None);
+    let mut options = super::take_client(context, &mut properties, KIND.client_prefix)?.map(Options::new);
+    let mut level = None;
+
     for (name, value) in properties {
         let invalid = || SettingsError::InvalidValue { name: name.clone(), value: value.clone() };
-        let restricts =
+        // Ignoring a setting that restricts access would leave the registry open, so such a setting is an error.
+        let restricts_access =
             ["authentication.", "resource.extension", "rest.servlet.", "confluent.schema.registry.auth"]
                 .iter()
                 .any(|part| name.contains(part));
@@ -44,18 +46,19 @@ fn build(
             "inter.instance.protocol" | "schema.registry.inter.instance.protocol" => {
                 tracing::info!("{name} is not needed: registries do not forward requests")
             }
-            // In the stock file. It adds routes and restricts nothing.
+            // Confluent's stock file has this extension, which adds routes and restricts nothing.
             "resource.extension.class"
                 if value == "io.confluent.dekregistry.DekRegistryResourceExtension" =>
             {
                 tracing::warn!("{name} has no effect: the registry does not store data encryption keys")
             }
-            _ if restricts && !["", "none", "false"].contains(&&*value.to_lowercase()) => {
+            _ if restricts_access && !["", "none", "false"].contains(&&*value.to_lowercase()) => {
                 return Err(SettingsError::Unsupported(name).into());
             }
             _ => tracing::warn!("the schema registry's setting {name} has no effect"),
         }
     }
+
     Ok(routes::service(access, move || open(options.clone(), level)))
 }
 

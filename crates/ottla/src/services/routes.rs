@@ -11,7 +11,7 @@ struct Routes<F> {
     access: Access,
 }
 
-/// `open` creates the router each time the service starts.
+/// Returns a service that serves a router. `open` creates the router each time the service starts.
 pub(super) fn service<F, R>(access: Access, open: F) -> Box<dyn Service>
 where
     F: Fn() -> R + Send + 'static,

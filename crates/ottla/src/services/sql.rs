@@ -22,7 +22,8 @@ pub const KIND: Kind = Kind {
     build,
 };
 
-/// The server keeps its tables among the temporary files if it cannot use its state directory.
+/// Returns the directory that SQL may change. The server keeps its tables among the temporary files if it cannot use
+/// its state directory.
 fn writable(context: &Context, properties: &Properties) -> Option<Vec<PathBuf>> {
     let configured = properties.get("state.dir").or_else(|| properties.get("ksql.streams.state.dir"));
     let state = configured.map_or_else(|| context.sql_state(), PathBuf::from);
@@ -49,6 +50,7 @@ pub(super) fn bind_postgres(
         })?,
         _ => return Ok(access),
     };
+
     let [name, title, scheme] = ["postgres", "PostgreSQL port", "postgresql"].map(str::to_owned);
     context.bound.push(super::Bound {
         name,
@@ -77,6 +79,7 @@ fn build(
     let mut options = Options::new(client.options.clone());
     options.properties.extend(client.security.properties().clone());
     options.state_dir = context.sql_state();
+
     let has_host = context.bound(KIND.name).is_some_and(|bound| bound.host.is_some());
     let memory = crate::memory_limit::total().map(|total| total.min(crate::allocator::limit()));
     let defaults = [
@@ -89,13 +92,16 @@ fn build(
         ("ksql.schema.registry.url", context.url("registry")),
         ("ksql.connect.url", context.url("connect")),
     ];
+
     for (name, value) in defaults {
-        if let Some(value) =
-            value.filter(|_| !properties.contains_key(name.trim_start_matches("ksql.streams.")))
+        let is_set_without_prefix = properties.contains_key(name.trim_start_matches("ksql.streams."));
+        if let Some(value) = value
+            && !is_set_without_prefix
         {
             properties.entry(name.to_owned()).or_insert(value);
         }
     }
+
     if let Some(id) = properties.get("ksql.service.id") {
         options.service_id.clone_from(id);
     }
@@ -131,6 +137,7 @@ impl Service for Sql {
                 server.close().await;
                 return Err(error.to_string());
             }
+
             let watched = server.clone();
             super::process::report_findings(move || watched.findings());
             Ok(Box::pin(async move { server.close().await }) as Step<'static, ()>)

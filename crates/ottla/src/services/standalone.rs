@@ -22,10 +22,10 @@ pub fn registry(arguments: &[String]) -> Result<(), CommandError> {
 /// # Errors
 /// Why it cannot start.
 pub fn sql(arguments: &[String]) -> Result<(), CommandError> {
-    let (properties, listen) = parse(arguments, "bootstrap.servers", sql::KIND.port)?;
+    let (properties, registry_address) = parse(arguments, "bootstrap.servers", sql::KIND.port)?;
 
     let mut services = Vec::new();
-    if listen.is_some() || !properties.contains_key("ksql.schema.registry.url") {
+    if registry_address.is_some() || !properties.contains_key("ksql.schema.registry.url") {
         let client =
             super::take_client(&Context::new("", DATA, false), &mut properties.clone(), "")?.security;
         let options = properties
@@ -34,11 +34,14 @@ pub fn sql(arguments: &[String]) -> Result<(), CommandError> {
         let client = options
             .chain(client.properties())
             .map(|(name, value)| (format!("kafkastore.{name}"), value.clone()));
-        // It needs the same login as SQL.
+        // The registry needs the same login as SQL.
         let login = properties.clone().into_iter().filter(|(name, _)| http_server::Access::is_setting(name));
         services.push((
             &registry::KIND,
-            client.chain(login).chain(listen.map(|address| ("listeners".to_owned(), address))).collect(),
+            client
+                .chain(login)
+                .chain(registry_address.map(|address| ("listeners".to_owned(), address)))
+                .collect(),
         ));
     }
     services.push((&sql::KIND, properties));
@@ -53,14 +56,17 @@ pub fn web(name: &str, properties: Properties) -> Result<(), CommandError> {
     run(vec![(if name == web::PROXY.name { &web::PROXY } else { &web::CONSOLE }, properties)])
 }
 
-/// Returns the properties and the value of `--registry`.
+/// Parses the command line of a service. Returns the properties and the value of `--registry`.
 fn parse(
     arguments: &[String],
     servers_key: &str,
     default_port: u16,
 ) -> Result<(Properties, Option<String>), CommandError> {
-    let (mut properties, mut overrides, mut registry, mut rest) =
-        (Properties::new(), Vec::new(), None, arguments.iter());
+    let mut properties = Properties::new();
+    let mut overrides = Vec::new();
+    let mut registry = None;
+
+    let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         let mut address = || rest.next().cloned().ok_or_else(|| UsageError::MissingAddress(argument.clone()));
         match argument.as_str() {
@@ -81,11 +87,14 @@ fn parse(
         }
     }
     properties.extend(overrides);
+
     if properties.contains_key(security::config_providers::SETTING) {
         properties = security::config_providers::resolve_file(&properties, net::system::SYSTEM)
             .map_err(SettingsError::Provider)?;
         properties.retain(|name, _| !name.starts_with(security::config_providers::SETTING));
     }
+
+    // Beside a node, a default port that is taken is replaced by a free one. Here it is an error.
     if !properties.contains_key("listeners") {
         http_server::bind(&format!("127.0.0.1:{default_port}"))
             .map_err(|source| ServiceError::Bind { port: default_port, source })?;
@@ -93,9 +102,11 @@ fn parse(
     Ok((properties, registry))
 }
 
+/// Runs services in this process until a signal ends it, and then stops them in reverse order.
 fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
     crate::node::logging::start();
     crate::node::open_file_limit::raise();
+
     let mut context = Context::new("127.0.0.1:9092", DATA, false);
     context.has_companions = services.len() > 1;
     let cluster = services
@@ -104,12 +115,14 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
         .find(|(name, _)| name.ends_with("bootstrap.servers"))
         .map_or("127.0.0.1:9092", |(_, servers)| servers)
         .to_owned();
+
     let prepared = services
         .into_iter()
         .map(|(kind, properties)| context.prepare(kind, properties))
         .collect::<Result<Vec<_>, _>>()?;
     // SQL's workers can all be blocked while a statement waits for the registry, so they share no runtime.
     let runtimes = prepared.iter().map(|_| crate::sql::runtime()).collect::<Result<Vec<_>, _>>()?;
+
     let serve = || -> Result<(), ServiceError> {
         let mut running = Vec::new();
         for ((listener, service), runtime) in prepared.into_iter().zip(&runtimes) {
@@ -119,6 +132,7 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
             })?;
             running.push((stop, runtime));
         }
+
         let addresses: String = context
             .bound
             .iter()
@@ -128,6 +142,7 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
             })
             .collect();
         println!("{addresses}cluster {cluster}");
+
         runtimes[0].block_on(kafka_tools::connect::told_to_end());
         for (stop, runtime) in running.into_iter().rev() {
             let stopped = async { tokio::time::timeout(std::time::Duration::from_secs(30), stop).await };
@@ -135,6 +150,7 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
         }
         Ok(())
     };
+
     let result = serve();
     runtimes.into_iter().for_each(tokio::runtime::Runtime::shutdown_background);
     Ok(result?)

@@ -1,6 +1,7 @@
 //! The web console and the REST proxy as services.
 //!
-//! Invariant: they act as their users. They get neither the node's own credentials nor the private ports of the other services.
+//! Invariant: both act as their users. Neither gets the node's own credentials or the private ports of the other
+//! services.
 
 use std::any::Any;
 use std::future::ready;
@@ -44,6 +45,7 @@ fn proxy(
     Ok(routes::service(access, move || ready(Ok(restproxy::router(options.clone())))))
 }
 
+/// Builds the options of either service from the cluster's settings, the other services' URLs and its `own` settings.
 fn options<T>(
     kind: &Kind,
     context: &Context,
@@ -58,7 +60,10 @@ fn options<T>(
     if let Some(servers) = properties.get_mut("bootstrap.servers") {
         *servers = super::without_protocols(servers);
     }
+
     let options = take(&mut properties).map_err(|error| ServiceError::Failed(error.message))?;
+
+    // Ignoring an unknown setting that restricts access would leave the service open, so such a setting is an error.
     for name in properties.keys() {
         if ["auth", "extension", "security", "principal", "mask", "servlet"]
             .iter()

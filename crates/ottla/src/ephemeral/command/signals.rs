@@ -21,6 +21,8 @@ pub(super) fn run_with_our_signals(command: &mut Command) -> io::Result<ExitStat
     FORWARDED.into_iter().for_each(forward_unless_ignored);
     #[cfg(target_os = "linux")]
     die_with_this_process(command);
+
+    // A signal that arrives before the child's id is stored is kept in `PENDING`, and sent afterwards.
     let mut child = command.spawn()?;
     CHILD.store(child.id().cast_signed(), Ordering::SeqCst);
     match PENDING.load(Ordering::SeqCst) {
@@ -40,7 +42,7 @@ pub(super) fn die_of_interrupt() {
     }
 }
 
-/// A signal that is ignored, as under `nohup`, must stay so for the child.
+/// Installs the forwarding handler. A signal that is ignored, as under `nohup`, stays ignored, also for the child.
 fn forward_unless_ignored(signal: c_int) {
     // SAFETY: all zeros are a valid `sigaction`, and the handler uses only atomics and `kill`, which are async-signal-safe.
     unsafe {
@@ -59,7 +61,8 @@ extern "C" fn forward(signal: c_int, info: &libc::siginfo_t, _: *mut libc::c_voi
     let is_from_kernel = info.si_code == libc::SI_KERNEL;
     #[cfg(not(target_os = "linux"))]
     let is_from_kernel = info.si_pid == 0;
-    // The terminal sends its keys to the child too, and many test runners skip their cleanup at the second Ctrl-C.
+    // Ctrl-C and Ctrl-\ are not forwarded: the terminal sends them to the child too, and many test runners skip their
+    // cleanup at a second Ctrl-C.
     let is_key = is_from_kernel && [SIGINT, SIGQUIT].contains(&signal);
     if !is_key || CHILD.load(Ordering::SeqCst) == 0 {
         send(signal);
@@ -69,12 +72,12 @@ extern "C" fn forward(signal: c_int, info: &libc::siginfo_t, _: *mut libc::c_voi
 fn send(signal: c_int) {
     match CHILD.load(Ordering::SeqCst) {
         0 => PENDING.store(signal, Ordering::SeqCst),
-        // SAFETY: it takes no pointer.
+        // SAFETY: `kill` takes no pointer.
         child => _ = unsafe { libc::kill(child, signal) },
     }
 }
 
-/// SIGKILL cannot be forwarded.
+/// Has the kernel kill the child when this process dies, because SIGKILL cannot be forwarded.
 #[cfg(target_os = "linux")]
 fn die_with_this_process(command: &mut Command) {
     use std::os::unix::process::CommandExt;

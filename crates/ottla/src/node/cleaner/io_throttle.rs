@@ -14,18 +14,22 @@ pub(super) struct Throttled<'a>(pub(super) &'a Cleaner);
 
 impl Throttler for Throttled<'_> {
     fn throttle(&mut self, mut bytes: usize) -> bool {
-        let Cleaner { broker, bell, clock, throttle, .. } = self.0;
+        let Cleaner { broker, waker, clock, throttle, .. } = self.0;
         loop {
             let rate = broker.config().log_cleaner_io_max_bytes_per_second.ceil() as i64;
-            let (rate, now) = (Some(rate).filter(|rate| (1..i64::MAX).contains(rate)), clock.now());
+            let rate = Some(rate).filter(|rate| (1..i64::MAX).contains(rate));
+            let now = clock.now();
+
             let mut throttle = throttle.lock();
             if let Some(rate) = rate {
                 throttle.take(std::mem::take(&mut bytes), rate, now);
             }
             let wait = throttle.next_check(rate, now).map(|at| at.since(now.mono));
             drop(throttle);
-            if wait.is_none_or(|wait| wait < WAIT_MIN || !bell.pause(wait)) {
-                return !bell.is_stopping();
+
+            // After a full pause the rate is read again. The bytes are charged only once.
+            if wait.is_none_or(|wait| wait < WAIT_MIN || !waker.pause(wait)) {
+                return !waker.is_stopping();
             }
         }
     }

@@ -1,4 +1,5 @@
-//! The metrics that clients push (KIP-714), translated from OpenTelemetry's protobuf.
+//! The metrics that clients push (KIP-714), translated from OpenTelemetry's protobuf. The message types below have
+//! only the fields of that format that are needed.
 //!
 //! Invariant: no payload can make the page invalid: names are sanitized, and a repeated series is dropped.
 
@@ -94,6 +95,7 @@ pub(super) fn add(page: &mut Page, clients: &[Pushed]) {
             ("client_id", client.client_id.clone()),
             ("client_instance_id", client.instance.to_string().into()),
         ];
+
         for (metric, point) in points.take(SERIES_PER_CLIENT_MAX) {
             let Some(value) =
                 point.as_double.or(point.as_int.map(|value| value as f64)).filter(|value| value.is_finite())
@@ -108,28 +110,28 @@ pub(super) fn add(page: &mut Page, clients: &[Pushed]) {
             families.entry(name).or_default().insert(labels, value);
         }
     }
+
     for (name, series) in families {
-        // Samples of one family may have different labels. An empty value is the same as none.
-        let names: std::collections::BTreeSet<_> = series
-            .keys()
-            .flat_map(Labels::keys)
-            .filter(|name| !name.starts_with("client_i"))
-            .cloned()
-            .collect();
-        let names: Vec<_> = ["client_id", "client_instance_id"]
-            .map(str::to_owned)
-            .into_iter()
-            .chain(names.into_iter().take(LABELS_MAX))
-            .collect();
-        let rows: BTreeMap<Vec<Arc<str>>, f64> = series
-            .into_iter()
-            .map(|(labels, value)| {
-                (names.iter().map(|name| labels.get(name).cloned().unwrap_or_default()).collect(), value)
-            })
-            .collect();
-        let family = page.gauge(name, "Pushed by a client", &[]);
-        family.labels = names.into_iter().map(Into::into).collect();
-        rows.into_iter().for_each(|(labels, value)| family.add(labels, value));
+        add_family(page, name, series);
+    }
+}
+
+/// Adds the series of one metric. They may have different labels, so each gets an empty value for those that it lacks.
+fn add_family(page: &mut Page, name: String, series: BTreeMap<Labels, f64>) {
+    let attribute_names: std::collections::BTreeSet<_> =
+        series.keys().flat_map(Labels::keys).filter(|name| !name.starts_with("client_i")).cloned().collect();
+    let mut names = vec!["client_id".to_owned(), "client_instance_id".to_owned()];
+    names.extend(attribute_names.into_iter().take(LABELS_MAX));
+
+    let values_of =
+        |labels: Labels| names.iter().map(|name| labels.get(name).cloned().unwrap_or_default()).collect();
+    let rows: BTreeMap<Vec<Arc<str>>, f64> =
+        series.into_iter().map(|(labels, value)| (values_of(labels), value)).collect();
+
+    let family = page.gauge(name, "Pushed by a client", &[]);
+    family.labels = names.into_iter().map(Into::into).collect();
+    for (labels, value) in rows {
+        family.add(labels, value);
     }
 }
 

@@ -56,7 +56,8 @@ const JMX: [(&str, &str); 25] = [
     ("ottla_offline_log_directory_count", "kafka_log_logmanager_offlinelogdirectorycount"),
 ];
 
-/// Every node knows these, but dashboards sum them: only the active controller reports them.
+/// Metrics of the whole cluster. Every node knows them, but only the active controller reports them, because
+/// dashboards sum them.
 const JMX_OF_CONTROLLER: [(&str, &str); 5] = [
     ("ottla_topics", "kafka_controller_kafkacontroller_globaltopiccount"),
     ("ottla_offline_partitions_count", "kafka_controller_kafkacontroller_offlinepartitionscount"),
@@ -66,15 +67,19 @@ const JMX_OF_CONTROLLER: [(&str, &str); 5] = [
 ];
 
 const JMX_OF_PARTITIONS: [Gauge; 3] = [
-    ("kafka_cluster_partition_underminisr", "1 if a led partition is below min.insync.replicas", |one| {
-        one.leads().then(|| (one.health() == Health::UnderMinIsr).into())
-    }),
+    (
+        "kafka_cluster_partition_underminisr",
+        "1 if a led partition is below min.insync.replicas",
+        |partition| partition.leads().then(|| (partition.health() == Health::UnderMinIsr).into()),
+    ),
     (
         "kafka_cluster_partition_atminisr",
         "1 if a led partition has lost a replica and is at min.insync.replicas",
-        |one| one.leads().then(|| (one.health() == Health::AtMinIsr).into()),
+        |partition| partition.leads().then(|| (partition.health() == Health::AtMinIsr).into()),
     ),
-    ("kafka_log_log_logendoffset", "Log end offset of a replica", |one| Some(one.reader().ends().log_end.0)),
+    ("kafka_log_log_logendoffset", "Log end offset of a replica", |partition| {
+        Some(partition.reader().ends().log_end.0)
+    }),
 ];
 
 /// Kafka's `BrokerState.RUNNING`. Dashboards list the brokers by this metric.
@@ -119,11 +124,18 @@ impl Naming {
             KAFKA_EXPORTER.iter().for_each(|(own, name)| _ = alias(page, own, name));
             add_topic_sums(page, "kafka_consumergroup_lag");
             add_topic_sums(page, "kafka_consumergroup_current_offset");
-            if image.brokers().find(|one| !one.fenced).is_some_and(|first| first.id == broker.node()) {
+
+            // The unfenced broker with the lowest id reports the metrics of the whole cluster.
+            if image
+                .brokers()
+                .find(|registration| !registration.fenced)
+                .is_some_and(|first| first.id == broker.node())
+            {
                 add_cluster(page, &image);
             }
             return;
         }
+
         let of_controller =
             JMX_OF_CONTROLLER.iter().filter(|_| broker.controller().active() == broker.node());
         for (own, name) in JMX.iter().chain(of_controller) {
@@ -135,11 +147,13 @@ impl Naming {
                 family.name = name.replace("raftmetrics", "raft_metrics").into();
             }
         }
+
         add_partitions(page, broker, &JMX_OF_PARTITIONS);
-        if image.brokers().any(|one| one.id == broker.node() && !one.fenced) {
+        if image.brokers().any(|registration| registration.id == broker.node() && !registration.fenced) {
             page.gauge("kafka_server_kafkaserver_brokerstate", "3 while this broker is unfenced", &[])
                 .add([], RUNNING);
         }
+
         let connections = if self == Self::Confluent {
             "kafka_server_socketservermetrics_connection_count"
         } else {
@@ -153,6 +167,7 @@ fn family<'a>(page: &'a Page, name: &str) -> &'a Family {
     page.families.iter().find(|family| family.name == name).expect("every page has it")
 }
 
+/// Adds a copy of our family `own` under another exporter's name, with that exporter's label names.
 fn alias<'a>(page: &'a mut Page, own: &str, name: &'static str) -> &'a mut Family {
     let mut copy = Family { name: name.into(), ..family(page, own).clone() };
     for label in &mut copy.labels {
@@ -192,8 +207,10 @@ fn add_cluster(page: &mut Page, image: &Image) {
             1.0,
         );
     }
+
     let family = page.gauge("kafka_topic_partitions", "Partitions of a topic", &["topic"]);
     image.topics().for_each(|topic| family.add([topic.name.clone()], topic.partitions.len() as f64));
+
     let partitions = image.topics().flat_map(|topic| {
         topic
             .partitions

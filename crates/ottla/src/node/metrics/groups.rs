@@ -1,7 +1,7 @@
 //! Groups, consumer lag and transactions, reported by their coordinator.
 //!
-//! Lag in seconds is the age of the first batch that a group has not committed. What only another broker knows is requested with a
-//! deadline; a series that misses it is left out, never guessed.
+//! Lag in seconds is the age of the first batch that a group has not committed. Offsets and timestamps that only
+//! another broker knows are requested with a deadline; a series that misses the deadline is left out, never guessed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -23,19 +23,21 @@ use wire::piece::Piece;
 use super::super::http::Observed;
 use super::page::Page;
 
-/// For each of: the coordinators, end offsets, timestamps.
+/// The timeout of each step of a scrape: asking the coordinators, listing end offsets, and reading timestamps.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A topic, a partition and a group's offset in it.
 type Position = (Arc<str>, i32, Offset);
 
 /// Queries the leaders of partitions that this node does not lead.
 pub(super) struct Leaders {
     options: Secured,
     admin: OnceCell<Admin>,
-    /// The timestamps at the positions of the last scrape. A stalled group costs no reads.
+    /// The timestamps at the positions of the last scrape. They are cached so that a stalled group costs no reads.
     timestamps: Mutex<HashMap<Position, i64>>,
 }
 
+/// What this node's coordinators reported for one scrape, with the log ranges and timestamps that lag needs.
 pub(super) struct Coordinated {
     groups: Vec<GroupStatistics>,
     share_progress: Vec<ShareProgress>,
@@ -54,12 +56,15 @@ impl Leaders {
         self.admin.get_or_try_init(|| self.options.clone().admin()).await.ok()
     }
 
+    /// Returns the range from the log start offset to the high watermark of each position's partition.
     async fn ends(
         &self,
         broker: &Broker,
         positions: &BTreeSet<Position>,
     ) -> HashMap<(Arc<str>, i32), Range<Offset>> {
-        let (image, mut ends, mut remote) = (broker.image(), HashMap::new(), BTreeSet::new());
+        let image = broker.image();
+        let mut ends = HashMap::new();
+        let mut remote = BTreeSet::new();
         for (name, index, _) in positions {
             let Some(topic) = image.topic_by_name(name) else { continue };
             match broker.led(topic.id, PartitionIndex(*index)) {
@@ -78,6 +83,7 @@ impl Leaders {
                 Err(_) => {}
             }
         }
+
         if !remote.is_empty() {
             let list = |spec| {
                 let wanted: Vec<_> = remote.iter().map(|(partition, ..)| (partition.clone(), spec)).collect();
@@ -85,7 +91,7 @@ impl Leaders {
             };
             let listed = tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest));
             let [mut starts, mut listed] =
-                <[_; 2]>::from(listed).map(|one| one.ok().flatten().unwrap_or_default());
+                <[_; 2]>::from(listed).map(|result| result.ok().flatten().unwrap_or_default());
             ends.extend(remote.into_iter().filter_map(|(partition, name, index)| {
                 Some((
                     (name, index),
@@ -96,10 +102,13 @@ impl Leaders {
         ends
     }
 
+    /// Returns the timestamp of the batch at each position: from the cache, from a local replica, or else from the
+    /// leader.
     async fn timestamps(&self, broker: &Arc<Broker>, lagging: BTreeSet<Position>) -> HashMap<Position, i64> {
         let mut known = self.timestamps.lock().await;
         known.retain(|position, _| lagging.contains(position));
         let missing: Vec<_> = lagging.into_iter().filter(|position| !known.contains_key(position)).collect();
+
         let deadline = std::time::Instant::now() + STEP_TIMEOUT;
         let local = broker.clone();
         let read = move || {
@@ -110,6 +119,7 @@ impl Leaders {
                 .collect()
         };
         let read: Vec<_> = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+
         for (timestamp, position) in read {
             let remote = async { fetch_remote(self.admin().await?.cluster(), broker, &position).await };
             let timestamp = match timestamp {
@@ -150,18 +160,11 @@ async fn fetch_remote(cluster: &Cluster, broker: &Broker, (name, index, offset):
         if data.error_code.is_none() {
             return first_timestamp(data.records?);
         }
+
         let earliest = [(TopicPartition::new(name.clone(), *index), OffsetSpec::Earliest)];
-        fetch_offset = fetch_offset.max(
-            Admin::of(cluster.clone())
-                .list_offsets(&earliest)
-                .await
-                .ok()?
-                .into_values()
-                .next()?
-                .ok()?
-                .offset
-                .0,
-        );
+        let listed = Admin::of(cluster.clone()).list_offsets(&earliest).await.ok()?;
+        let log_start = listed.into_values().next()?.ok()?.offset;
+        fetch_offset = fetch_offset.max(log_start.0);
     }
     None
 }
@@ -173,16 +176,19 @@ fn first_timestamp(records: Piece) -> Option<i64> {
 impl Coordinated {
     pub(super) async fn collect(observed: &Observed) -> Self {
         let (broker, leaders) = (&observed.broker, &observed.exporter.leaders);
-        let ((for_groups, groups), (for_transactions, transactions)) =
-            (oneshot::channel(), oneshot::channel());
+
+        let (for_groups, groups) = oneshot::channel();
+        let (for_transactions, transactions) = oneshot::channel();
         broker.group_statistics(|groups| drop(for_groups.send(groups)));
         broker.transaction_statistics(|transactions| drop(for_transactions.send(transactions)));
-        let ((for_progress, progress), (for_shares, shares)) = (oneshot::channel(), oneshot::channel());
+        let (for_progress, progress) = oneshot::channel();
+        let (for_shares, shares) = oneshot::channel();
         broker.share_progress(|progress| drop(for_progress.send(progress)));
         match broker.shares() {
             Some(worker) => worker.statistics(|shares| drop(for_shares.send(shares))),
             None => drop(for_shares),
         }
+
         let (groups, transactions, progress, shares) = tokio::join!(
             timeout(STEP_TIMEOUT, groups),
             timeout(STEP_TIMEOUT, transactions),
@@ -191,11 +197,16 @@ impl Coordinated {
         );
         let share_progress: Vec<ShareProgress> = progress.ok().and_then(Result::ok).unwrap_or_default();
         let groups: Vec<GroupStatistics> = groups.ok().and_then(Result::ok).unwrap_or_default();
+
         let offsets = groups.iter().flat_map(|group| &group.offsets);
         let mut positions: BTreeSet<Position> =
             offsets.map(|(topic, index, offset)| (topic.as_str().into(), *index, *offset)).collect();
-        positions
-            .extend(share_progress.iter().map(|one| (one.topic.clone(), one.partition, one.start_offset)));
+        positions.extend(
+            share_progress
+                .iter()
+                .map(|progress| (progress.topic.clone(), progress.partition, progress.start_offset)),
+        );
+
         let ends = leaders.ends(broker, &positions).await;
         positions.retain(|(topic, index, offset)| {
             ends.get(&(topic.clone(), *index)).is_some_and(|log| log.start.max(*offset) < log.end)
@@ -212,10 +223,11 @@ impl Coordinated {
     }
 
     pub(super) fn add(&self, page: &mut Page, broker: &broker::broker::Broker, now: base::time::Now) {
-        // A coordinator does not know a transaction whose records it has lost.
+        // The partitions are asked too, because a coordinator does not know a transaction whose records it has lost.
         let in_partitions =
             broker.oldest_open_transaction().map_or(0, |since| now.mono.since(since).as_secs());
         let now = now.wall;
+
         let family = page.gauge("ottla_group_members", "Members of a group", &["group"]);
         self.groups.iter().for_each(|group| family.add([group.id.as_str().into()], group.members as f64));
         let family = page.gauge("ottla_groups", "Groups that this node coordinates", &["state"]);
@@ -224,6 +236,7 @@ impl Coordinated {
         }
         self.add_lag(page, now);
         super::share_groups::add(page, &self.shares);
+
         let family =
             page.gauge("ottla_transactions", "Transactional ids that this node coordinates", &["state"]);
         for (state, count) in tally(self.transactions.iter().map(|(state, _)| *state)) {
@@ -248,10 +261,16 @@ impl Coordinated {
                 .iter()
                 .map(move |(topic, index, offset)| (id.clone(), topic.as_str().into(), *index, *offset, 0))
         });
-        let shared = self
-            .share_progress
-            .iter()
-            .map(|one| (one.group.clone(), one.topic.clone(), one.partition, one.start_offset, one.complete));
+        let shared = self.share_progress.iter().map(|progress| {
+            (
+                progress.group.clone(),
+                progress.topic.clone(),
+                progress.partition,
+                progress.start_offset,
+                progress.complete,
+            )
+        });
+
         let mut rows = Vec::new();
         for (group, topic, index, offset, complete) in
             committed.chain(shared).filter(|(_, _, _, offset, _)| offset.0 >= 0)
@@ -273,6 +292,7 @@ impl Coordinated {
                 [Some(offset.0 as f64), lag, seconds, deleted],
             ));
         }
+
         let families = [
             ("ottla_group_committed_offset", "Committed offset of a group"),
             ("ottla_group_lag_records", "Offsets after the committed one that are still in the log"),

@@ -11,37 +11,37 @@ const GAUGES: [Gauge; 5] = [
     (
         "ottla_mirror_lag_records",
         "Records that were not copied at the last fetch",
-        |one| Some(one.lag()? as f64),
+        |partition| Some(partition.lag()? as f64),
         sum,
     ),
     (
         "ottla_mirror_lag_seconds",
         "How far the copy is behind the source",
-        |one| one.lag_ms.map(seconds),
+        |partition| partition.lag_ms.map(seconds),
         f64::max,
     ),
     (
         "ottla_mirror_fetch_age_seconds",
         "Time since the last successful fetch, also while paused",
-        |one| Some(seconds(one.fetch_age_ms)),
+        |partition| Some(seconds(partition.fetch_age_ms)),
         f64::max,
     ),
     (
         "ottla_mirror_failed_partitions",
         "Partitions that cannot be copied",
-        |one| Some((one.state == PartitionState::Failed).into()),
+        |partition| Some((partition.state == PartitionState::Failed).into()),
         sum,
     ),
     (
         "ottla_mirror_lost_records",
         "Records that the source deleted before they were copied, until the loss is accepted",
-        |one| Some(one.stored.missed_offsets() as f64),
+        |partition| Some(partition.stored.missed_offsets() as f64),
         sum,
     ),
 ];
 
-fn sum(one: f64, other: f64) -> f64 {
-    one + other
+fn sum(left: f64, right: f64) -> f64 {
+    left + right
 }
 
 fn seconds(ms: i64) -> f64 {
@@ -52,22 +52,24 @@ pub(super) fn add(page: &mut Page, reports: &[Report]) {
     for (name, help, value, combine) in GAUGES {
         let family = page.gauge(name, help, &["mirror", "topic"]);
         for report in reports {
-            for topic in report.partitions.chunk_by(|one, next| one.topic == next.topic) {
-                let values =
-                    topic.iter().filter(|one| one.state != PartitionState::Stopped).filter_map(value);
-                values.reduce(combine).into_iter().for_each(|total| {
-                    family.add([report.name.as_str().into(), topic[0].topic.as_str().into()], total)
-                });
+            for topic in report.partitions.chunk_by(|partition, next| partition.topic == next.topic) {
+                let values = topic
+                    .iter()
+                    .filter(|partition| partition.state != PartitionState::Stopped)
+                    .filter_map(value);
+                if let Some(total) = values.reduce(combine) {
+                    family.add([report.name.as_str().into(), topic[0].topic.as_str().into()], total);
+                }
             }
         }
     }
+
     let family =
         page.gauge("ottla_mirror_group_offsets_age_seconds", "Age of the copied group offsets", &["mirror"]);
     for report in reports {
-        let running = report.coordinator.as_ref().filter(|one| one.state != State::Stopped);
-        running
-            .and_then(|one| one.groups_age_ms)
-            .into_iter()
-            .for_each(|age| family.add([report.name.as_str().into()], seconds(age)));
+        let running = report.coordinator.as_ref().filter(|coordinator| coordinator.state != State::Stopped);
+        if let Some(age) = running.and_then(|coordinator| coordinator.groups_age_ms) {
+            family.add([report.name.as_str().into()], seconds(age));
+        }
     }
 }

@@ -16,21 +16,23 @@ static GAUGES: &[Gauge] = &[
     ("ottla_partitions", "Partitions that this node hosts", |observed| {
         observed.broker.partition_count() as i64
     }),
-    ("ottla_leader_count", "Partitions that this node leads", |observed| count(observed, |one| one.leads())),
+    ("ottla_leader_count", "Partitions that this node leads", |observed| {
+        count(observed, |partition| partition.leads())
+    }),
     (
         "ottla_under_replicated_partitions",
         "Led partitions without all of their replicas in sync",
-        |observed| count(observed, |one| one.health() != Health::Whole),
+        |observed| count(observed, |partition| partition.health() != Health::Whole),
     ),
     (
         "ottla_at_min_isr_partition_count",
         "Led partitions that have lost a replica and are at min.insync.replicas",
-        |observed| count(observed, |one| one.health() == Health::AtMinIsr),
+        |observed| count(observed, |partition| partition.health() == Health::AtMinIsr),
     ),
     (
         "ottla_under_min_isr_partition_count",
         "Led partitions with fewer in-sync replicas than min.insync.replicas",
-        |observed| count(observed, |one| one.health() == Health::UnderMinIsr),
+        |observed| count(observed, |partition| partition.health() == Health::UnderMinIsr),
     ),
     ("ottla_offline_partitions_count", "Partitions of the cluster without a leader", |observed| {
         let image = observed.broker.image();
@@ -120,15 +122,16 @@ static GAUGES: &[Gauge] = &[
     ),
 ];
 
-fn count(observed: &Observed, is_meant: fn(&PartitionShared) -> bool) -> i64 {
+fn count(observed: &Observed, matches: fn(&PartitionShared) -> bool) -> i64 {
     let partitions = observed.broker.partitions();
-    partitions.iter().filter(|partition| is_meant(&partition.shared)).count() as i64
+    partitions.iter().filter(|partition| matches(&partition.shared)).count() as i64
 }
 
 pub(super) fn add(page: &mut Page, observed: &Observed) {
     for &(name, help, read) in GAUGES {
         page.gauge(name, help, &[]).add([], read(observed) as f64);
     }
+
     let (broker, metrics) = (&observed.broker, observed.broker.metrics());
     page.counter("ottla_isr_shrinks", "In-sync replicas that led partitions lost", &[])
         .add([], metrics.isr_shrinks() as f64);
@@ -138,6 +141,7 @@ pub(super) fn add(page: &mut Page, observed: &Observed) {
     for (reason, count) in observed.closed.counts() {
         family.add([reason.into()], count as f64);
     }
+
     page.counter("ottla_log_cleaner_runs", "Successful compactions", &[])
         .add([], observed.cleaner.cleaned_logs() as f64);
     let family = page.gauge(
@@ -148,6 +152,7 @@ pub(super) fn add(page: &mut Page, observed: &Observed) {
     for (dir, count) in observed.cleaner.uncleanable_partitions() {
         family.add([dir.display().to_string().into()], count as f64);
     }
+
     add_log_dirs(page, broker);
     let family = page.gauge(
         "ottla_tls_certificate_expiry_timestamp_seconds",
@@ -157,6 +162,7 @@ pub(super) fn add(page: &mut Page, observed: &Observed) {
     for (listener, tls) in &observed.security.current().tls {
         family.add([listener.as_str().into()], (tls.certificate.expires.0 / 1000) as f64);
     }
+
     let family = page.counter("ottla_requests", "Requests received", &["api"]);
     metrics.requests().for_each(|(key, count)| family.add([key.to_string().into()], count as f64));
     let family = page.counter(
@@ -173,6 +179,7 @@ pub(super) fn add(page: &mut Page, observed: &Observed) {
         label: "api",
         by_label_value: metrics.latencies().map(|(key, latency)| (key.to_string(), latency)).collect(),
     });
+
     add_request_phases(page, broker);
     add_process(page);
 }
@@ -188,6 +195,7 @@ fn add_request_phases(page: &mut Page, broker: &Broker) {
             family.add([key.to_string().into(), phase.into()], seconds);
         }
     }
+
     let family = page.counter(
         "ottla_quota_throttle_seconds",
         "Time for which quotas have muted the connections of an active client",
@@ -204,6 +212,7 @@ fn add_log_dirs(page: &mut Page, broker: &Broker) {
     let facts: Vec<_> = dirs.iter().map(|dir| broker.log_dir_facts(dir.path())).collect();
     let names = || facts.iter().map(|facts| facts.absolute.display().to_string());
     let measured = || names().zip(&facts).filter(|(_, facts)| facts.total_bytes >= 0);
+
     let family = page.gauge(
         "ottla_log_directory_usable_bytes",
         "Free space on the volume of a log directory",
@@ -216,12 +225,14 @@ fn add_log_dirs(page: &mut Page, broker: &Broker) {
         &["directory"],
     );
     measured().for_each(|(name, facts)| family.add([name.into()], facts.total_bytes as f64));
+
     let family = page.gauge(
         "ottla_log_directory_stall_seconds",
         "How long the oldest unfinished operation on a log directory has taken",
         &["directory"],
     );
     names().zip(&dirs).for_each(|(name, dir)| family.add([name.into()], f64::from(dir.stall_ms() / 1000)));
+
     let latencies = |read: fn(&LogDirState) -> Option<Latency>| {
         names().zip(&dirs).filter_map(|(name, dir)| Some((name, read(dir)?))).collect()
     };
@@ -239,7 +250,8 @@ fn add_log_dirs(page: &mut Page, broker: &Broker) {
     });
 }
 
-/// These have the names that all Prometheus clients use. They need Linux's `/proc`.
+/// Adds the CPU time and the memory of the process, under the names that all Prometheus clients use. Without Linux's
+/// `/proc`, adds nothing.
 fn add_process(page: &mut Page) {
     let stat = crate::procfs::read("/proc/self/stat").unwrap_or_default();
     let fields: Vec<f64> = stat

@@ -10,7 +10,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, 
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
-/// The text formats. They differ in the name that describes a counter.
+/// The text formats, which differ in the name that describes a counter.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// `# TYPE` has the name without `_total`.
@@ -34,6 +34,7 @@ pub(super) struct Histograms {
     pub(super) by_label_value: Vec<(String, Latency)>,
 }
 
+/// A metric with all its samples.
 #[derive(Clone, Debug)]
 pub(super) struct Family {
     pub(super) name: Cow<'static, str>,
@@ -101,10 +102,11 @@ impl Page {
     }
 }
 
-/// The encoder writes only OpenMetrics, in which `# HELP` directly precedes `# TYPE`.
+/// Converts OpenMetrics to Prometheus' format by adding `_total` to the descriptors of counters. The encoder writes
+/// only OpenMetrics, in which `# HELP` directly precedes `# TYPE`.
 fn with_total_in_descriptors(text: &str) -> String {
-    let (mut result, mut lines) =
-        (String::with_capacity(text.len() + 4096), text.split_inclusive('\n').peekable());
+    let mut result = String::with_capacity(text.len() + 4096);
+    let mut lines = text.split_inclusive('\n').peekable();
     while let Some(line) = lines.next() {
         let counter =
             lines.peek().copied().and_then(|next| next.strip_prefix("# TYPE ")?.strip_suffix(" counter\n"));
@@ -137,6 +139,7 @@ impl Collector for Page {
                 }
             }
         }
+
         for family in &self.histograms {
             let mut samples =
                 encoder.encode_descriptor(family.name, family.help, None, MetricType::Histogram)?;

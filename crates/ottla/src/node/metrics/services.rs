@@ -8,13 +8,17 @@ pub(super) fn add(page: &mut Page, monitor: &Monitor) {
     if services.is_empty() {
         return;
     }
+
     page.gauge("ottla_services_memory_limit_bytes", "The memory that all services together may use", &[])
         .add([], monitor.memory_limit() as f64);
     let family = page.gauge("ottla_service_running", "Whether the process of a service runs", &["service"]);
-    services.iter().for_each(|one| family.add([one.name.into()], f64::from(u8::from(one.is_running))));
+    services
+        .iter()
+        .for_each(|service| family.add([service.name.into()], f64::from(u8::from(service.is_running))));
     let family =
         page.gauge("ottla_service_memory_bytes", "The memory that counts against the limit", &["service"]);
-    services.iter().for_each(|one| family.add([one.name.into()], one.memory as f64));
+    services.iter().for_each(|service| family.add([service.name.into()], service.memory as f64));
+
     let family =
         page.counter("ottla_service_restarts", "Failures of a service's process", &["service", "reason"]);
     for service in &services {

@@ -6,6 +6,7 @@ use super::page::Page;
 
 pub(super) fn add(page: &mut Page, shares: &ShareStatistics) {
     page.gauge("ottla_share_sessions", "Open share sessions", &[]).add([], shares.sessions as f64);
+
     let family = page.counter(
         "ottla_share_records",
         "Records of a share group, by what happened to them",
@@ -25,6 +26,7 @@ pub(super) fn add(page: &mut Page, shares: &ShareStatistics) {
         ];
         events.into_iter().for_each(|(event, count)| family.add([group.clone(), event.into()], count as f64));
     }
+
     let family = page.gauge(
         "ottla_share_pending_records",
         "Records of a share group that are locked or waiting",

@@ -2,7 +2,7 @@
 //!
 //! The active broker with the lowest id makes the checks of `ottla status` in the background, for as long as it is scraped.
 //!
-//! Invariant: a scrape never waits for them.
+//! Invariant: a scrape never waits for these checks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The checks end this long after the last scrape.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// Nodes and services report the others themselves.
+/// The findings that the sampler reports. Nodes and services report all others themselves.
 const CODES: &[Code] = &[
     Code::NoResponse,
     Code::BrokerAway,
@@ -44,7 +44,7 @@ pub(super) struct StatusSampler {
 
 #[derive(Default)]
 struct State {
-    /// `None` while no task runs.
+    /// The time of the last scrape, or `None` while no sampling task runs.
     scraped_at: Option<Instant>,
     findings: Vec<Finding>,
 }
@@ -78,6 +78,7 @@ impl StatusSampler {
                 Vec::new()
             };
             pause = (started_at.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+
             let mut state = self.state.lock();
             if state.scraped_at.is_some_and(|at| at.elapsed() > IDLE_MAX) {
                 *state = State::default();
@@ -90,7 +91,8 @@ impl StatusSampler {
 
 fn is_first_broker(broker: &Broker) -> bool {
     let image = broker.image();
-    image.brokers().map(|one| one.id).filter(|id| image.is_active(*id)).min() == Some(broker.node())
+    image.brokers().map(|registration| registration.id).filter(|id| image.is_active(*id)).min()
+        == Some(broker.node())
 }
 
 async fn check(session: &Session) -> Vec<Finding> {

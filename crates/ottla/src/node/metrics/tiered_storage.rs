@@ -12,22 +12,26 @@ use super::page::Page;
 type Gauge = (&'static str, &'static str, fn(&TierStatus) -> f64);
 
 const PARTITIONS: [Gauge; 7] = [
-    ("ottla_remote_size_bytes", "Size of a led partition's remote segments", |one| one.remote_bytes as f64),
-    ("ottla_remote_segments", "Remote segments of a led partition", |one| one.remote_segments as f64),
-    ("ottla_remote_copy_lag_bytes", "Size of the segments whose upload is due", |one| {
-        one.pending_bytes as f64
+    ("ottla_remote_size_bytes", "Size of a led partition's remote segments", |status| {
+        status.remote_bytes as f64
     }),
-    ("ottla_remote_copy_lag_segments", "Segments whose upload is due", |one| one.pending_segments as f64),
-    ("ottla_remote_copy_lag_seconds", "Age of the oldest segment whose upload is due", |one| {
-        one.pending_ms as f64 / 1000.0
+    ("ottla_remote_segments", "Remote segments of a led partition", |status| status.remote_segments as f64),
+    ("ottla_remote_copy_lag_bytes", "Size of the segments whose upload is due", |status| {
+        status.pending_bytes as f64
+    }),
+    ("ottla_remote_copy_lag_segments", "Segments whose upload is due", |status| {
+        status.pending_segments as f64
+    }),
+    ("ottla_remote_copy_lag_seconds", "Age of the oldest segment whose upload is due", |status| {
+        status.pending_ms as f64 / 1000.0
     }),
     (
         "ottla_remote_delete_lag_bytes",
         "Size of the expired remote segments that are not deleted yet",
-        |one| one.expired_bytes as f64,
+        |status| status.expired_bytes as f64,
     ),
-    ("ottla_partition_local_start_offset", "First local offset of a led, tiered partition", |one| {
-        one.ends.local_log_start.0 as f64
+    ("ottla_partition_local_start_offset", "First local offset of a led, tiered partition", |status| {
+        status.ends.local_log_start.0 as f64
     }),
 ];
 
@@ -43,6 +47,7 @@ pub(super) fn add(page: &mut Page, broker: &Broker, now: Now) {
     {
         family.add([operation.into()], bytes.load(Relaxed) as f64);
     }
+
     let family = page.counter("ottla_remote_errors", "Failed operations of tiered storage", &["operation"]);
     for (operation, errors) in [
         ("upload", &counters.upload_errors),
@@ -53,6 +58,7 @@ pub(super) fn add(page: &mut Page, broker: &Broker, now: Now) {
     }
     page.gauge("ottla_remote_cache_bytes", "Memory of downloaded chunks and indexes", &[])
         .add([], tiers.cached_bytes() as f64);
+
     let image = broker.image();
     let led = broker
         .partitions()

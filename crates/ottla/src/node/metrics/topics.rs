@@ -29,12 +29,14 @@ const TRAFFIC: [Counter; 7] = [
 ];
 
 const PARTITIONS: [Gauge; 3] = [
-    ("ottla_log_size_bytes", "Size of a replica on this node", |one| Some(one.reader().size_bytes() as i64)),
-    ("ottla_partition_start_offset", "Log start offset of a led partition", |one| {
-        one.leads().then(|| one.reader().ends().log_start.0)
+    ("ottla_log_size_bytes", "Size of a replica on this node", |partition| {
+        Some(partition.reader().size_bytes() as i64)
     }),
-    ("ottla_partition_high_watermark", "High watermark of a led partition", |one| {
-        one.leads().then(|| one.reader().ends().high_watermark.0)
+    ("ottla_partition_start_offset", "Log start offset of a led partition", |partition| {
+        partition.leads().then(|| partition.reader().ends().log_start.0)
+    }),
+    ("ottla_partition_high_watermark", "High watermark of a led partition", |partition| {
+        partition.leads().then(|| partition.reader().ends().high_watermark.0)
     }),
 ];
 
@@ -68,7 +70,8 @@ fn add_schema_validation(page: &mut Page, broker: &Broker) {
 /// Adds a series to each gauge for each hosted partition.
 pub(super) fn add_partitions(page: &mut Page, broker: &Broker, gauges: &[Gauge]) {
     let image = broker.image();
-    // A deleted topic's replicas may outlast it, beside those of a new topic of the same name.
+    // The replicas of a deleted topic are left out. They may still exist beside those of a new topic with the same
+    // name.
     let hosted =
         broker.partitions().into_iter().filter(|handle| image.topic_by_id(handle.shared.topic_id).is_some());
     let hosted: Vec<(Arc<str>, _)> =
@@ -76,9 +79,9 @@ pub(super) fn add_partitions(page: &mut Page, broker: &Broker, gauges: &[Gauge])
     for &(name, help, read) in gauges {
         let family = page.gauge(name, help, &["topic", "partition"]);
         for (index, partition) in &hosted {
-            read(partition)
-                .into_iter()
-                .for_each(|value| family.add([partition.topic.clone(), index.clone()], value as f64));
+            if let Some(value) = read(partition) {
+                family.add([partition.topic.clone(), index.clone()], value as f64);
+            }
         }
     }
 }

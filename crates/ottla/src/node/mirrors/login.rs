@@ -17,7 +17,7 @@ use service_runtime::object_stores::S3Options;
 use super::msk_token;
 
 const REGION: &str = "sasl.aws.region";
-/// The provider renews temporary keys five minutes before they expire.
+/// How often the keys are requested. The provider renews temporary keys five minutes before they expire.
 const RENEWAL: Duration = Duration::from_secs(30);
 const KEYS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -27,7 +27,7 @@ pub(super) struct Login {
     address: String,
     settings: Properties,
     node: Arc<Layers>,
-    /// For Amazon MSK with IAM.
+    /// The source of AWS keys, if the mirror logs in to Amazon MSK with IAM.
     aws: Option<std::result::Result<AwsCredentialProvider, String>>,
 }
 
@@ -36,6 +36,7 @@ impl Login {
         let has = |name, value| settings.get(name).is_some_and(|own: &String| own.trim().ends_with(value));
         let is_iam = has("sasl.mechanism", "AWS_MSK_IAM")
             || has("sasl.login.callback.handler.class", "IAMOAuthBearerLoginCallbackHandler");
+
         // Only the S3 client's chain of credentials is used: variables, profiles and roles.
         let provider = || -> std::result::Result<_, Box<dyn std::error::Error>> {
             Ok(S3Options::new("unused").builder()?.build()?.credentials().clone())
@@ -67,11 +68,13 @@ impl Login {
             true => Providers::parse(node)?.resolve(&self.settings, SYSTEM)?,
             false => self.settings.clone(),
         };
+
         let provided = properties
             .iter()
             .filter(|(name, value)| !value.trim().is_empty() && self.settings.get(*name) != Some(value));
         let names = Vec::from_iter(provided.map(|(name, _)| name.as_str())).join(", ");
-        // Any message could quote a part of a secret.
+        // The error's message is hidden if a config provider has supplied a value, because it could quote a part of
+        // that secret.
         self.build(properties, aws_keys).map_err(|error| match names.is_empty() {
             true => error,
             false => Error::Config(format!(
@@ -84,12 +87,14 @@ impl Login {
         if let Some(keys) = aws_keys {
             self.sign(&mut properties, keys)?;
         }
+
         let protocol = properties
             .get("security.protocol")
             .map_or(Some(SecurityProtocol::Plaintext), |name| SecurityProtocol::by_name(name.trim()));
         let protocol = protocol.ok_or_else(|| {
             Error::Config("security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL".to_owned())
         })?;
+
         for (name, value) in &properties {
             Security::check_untrusted(name, value).map_err(|error| Error::Config(error.to_string()))?;
             if !Security::is_setting(name) {
@@ -104,6 +109,7 @@ impl Login {
                 )));
             }
         }
+
         let settings = Settings::new(properties);
         Connector::new(protocol, &settings, SYSTEM, || ClientCredentials::load(&settings, SYSTEM))
     }
@@ -116,9 +122,11 @@ impl Login {
         if properties.remove("sasl.jaas.config").is_some_and(|jaas| jaas.contains('=')) {
             return Err(Error::Config("options in sasl.jaas.config are not supported for IAM; give the brokers that role or AWS_PROFILE".to_owned()));
         }
+
         let region = properties.remove(REGION).or_else(|| msk_token::region_of(&self.address));
         let region =
             region.ok_or_else(|| Error::Config(format!("the address names no AWS region; set {REGION}")))?;
+
         properties.retain(|name, _| !name.ends_with(".callback.handler.class"));
         properties.insert("sasl.mechanism".to_owned(), "OAUTHBEARER".to_owned());
         properties.insert(

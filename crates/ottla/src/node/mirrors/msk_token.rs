@@ -19,10 +19,12 @@ pub(super) fn region_of(address: &str) -> Option<String> {
 /// Returns a token that is valid for 15 minutes.
 pub(super) fn token(keys: &AwsCredential, region: &str, now: jiff::Timestamp) -> String {
     let hash = |text: &str| hex::encode(digest::digest(&digest::SHA256, text.as_bytes()));
-    let (host, time) = (format!("kafka.{region}.amazonaws.com"), now.strftime("%Y%m%dT%H%M%SZ").to_string());
+    let host = format!("kafka.{region}.amazonaws.com");
+    let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
     let scope = format!("{}/{region}/kafka-cluster/aws4_request", &time[..8]);
     let credential = format!("{}/{scope}", keys.key_id);
-    // Sorted by name.
+
+    // Signature Version 4 requires the parameters in the order of their names.
     let parameters = [
         ("Action", Some("kafka-cluster:Connect")),
         ("X-Amz-Algorithm", Some(ALGORITHM)),
@@ -36,13 +38,18 @@ pub(super) fn token(keys: &AwsCredential, region: &str, now: jiff::Timestamp) ->
         .into_iter()
         .filter_map(|(name, value)| Some(format!("{name}={}", utf8_percent_encode(value?, RESERVED))));
     let query = parameters.collect::<Vec<_>>().join("&");
+
     let request = format!("GET\n/\n{query}\nhost:{host}\n\nhost\n{}", hash(""));
     let signed = format!("{ALGORITHM}\n{time}\n{scope}\n{}", hash(&request));
     let sign = |key: Vec<u8>, text: &str| {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
     };
+
+    // The signing key is derived from the secret by signing each part of the scope in turn. The last step signs the
+    // request.
     let signature =
         scope.split('/').chain([signed.as_str()]).fold(format!("AWS4{}", keys.secret_key).into_bytes(), sign);
+
     BASE64_URL_SAFE_NO_PAD.encode(format!(
         "https://{host}/?{query}&X-Amz-Signature={}&User-Agent=ottla",
         hex::encode(signature)

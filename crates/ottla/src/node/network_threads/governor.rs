@@ -5,7 +5,8 @@
 //!    ▲                     │  ▲                                       │
 //!    └──── hardly any ─────┘  └────────── one thread suffices ────────┘
 //! ```
-//! A quiet node is spread too. That costs nothing at its rate, and lets the governor sleep without a timer.
+//! A quiet node is spread too. At a low request rate that costs nothing, and it lets the governor sleep without a
+//! timer.
 
 use std::io;
 use std::sync::Arc;
@@ -20,18 +21,18 @@ use crate::node::thread_wakers::Parking;
 
 /// The runner is stuck if it completes no poll between two of these checks.
 const STALL_CHECK: Duration = Duration::from_millis(20);
-/// How long the load is measured before a decision. It is longer while spread, so that long requests that come in a
-/// series do not each stall the others.
+/// How long the load is measured before a decision. The window is longer while connections are spread, so that long
+/// requests that come in a series do not each stall the others.
 const GATHERED_WINDOW: Duration = Duration::from_millis(200);
 const SPREAD_WINDOW: Duration = Duration::from_millis(500);
-/// In cores. Spreading itself raises the load, so the two limits may be close.
+/// The load, in cores, at which the mode changes. Spreading itself raises the load, so the two limits may be close.
 const SPREAD_ABOVE_LOAD: f64 = 0.8;
 const GATHER_BELOW_LOAD: f64 = 0.65;
 const QUIET_BELOW_POLLS_PER_SECOND: f64 = 50.0;
 /// A quiet node wakes the governor after this many polls.
 const QUIET_POLLS: u64 = 64;
 
-/// The thread that decides. Dropping it spreads the connections for good.
+/// The thread that decides the mode. Dropping this value spreads the connections for good.
 pub(super) struct Governor {
     scheduler: Arc<Scheduler>,
     thread: Option<JoinHandle<()>>,
@@ -43,7 +44,7 @@ pub(super) struct Activity {
     gathered_polls: AtomicU64,
     spread_polls: AtomicU64,
     busy_ns: AtomicU64,
-    /// The runner waits for the disk, and has spread the connections itself.
+    /// Whether the runner waits for the disk, and has spread the connections itself.
     runner_waits: AtomicBool,
     is_asleep: AtomicBool,
     is_stopping: AtomicBool,
@@ -75,7 +76,7 @@ struct Sample {
 }
 
 impl Activity {
-    /// Only the runner calls this.
+    /// Counts a poll. Only the runner calls this, so a plain load and store are enough.
     pub(super) fn on_gathered_poll(&self) {
         self.gathered_polls.store(self.gathered_polls.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
     }
@@ -155,25 +156,27 @@ impl Drop for Governor {
 
 fn govern(scheduler: &Scheduler, handle: &Handle) {
     let activity = &scheduler.activity;
-    activity.parking.take_place();
+    activity.parking.register_thread();
     let mut mode = Mode::Quiet;
     let mut start = activity.sample();
     while !activity.is_stopping.load(Ordering::Acquire) {
         let is_runner_stuck = watch(scheduler, mode, start.at);
         let end = activity.sample();
         let next = mode.after(Window::between(&start, &end, is_runner_stuck));
+
         if next == Mode::Gathered && mode != Mode::Gathered {
             scheduler.gather();
         } else if next != Mode::Gathered && mode == Mode::Gathered {
             scheduler.spread();
         }
         if is_runner_stuck {
-            // The other workers may all be asleep. The one that wakes for this goes on to watch the sockets.
+            // The other workers may all be asleep. An empty task wakes one, which then goes on to watch the sockets.
             drop(handle.spawn(async {}));
         }
         if next != mode {
             tracing::debug!(?next, "the network threads change their mode");
         }
+
         mode = next;
         start = end;
     }
@@ -188,6 +191,7 @@ fn watch(scheduler: &Scheduler, mode: Mode, since: Instant) -> bool {
         Mode::Spread => (Some(SPREAD_WINDOW), SPREAD_WINDOW),
     };
     activity.is_asleep.store(interval.is_none(), Ordering::Relaxed);
+
     loop {
         let polls = activity.gathered_polls.load(Ordering::Relaxed);
         let was_idle = scheduler.is_runner_idle();
@@ -204,7 +208,8 @@ fn watch(scheduler: &Scheduler, mode: Mode, since: Instant) -> bool {
     }
 }
 
-/// `rustix` has this call, but crashes under Valgrind when it looks for the vDSO.
+/// Returns the CPU time of the process. `rustix` has this call too, but crashes under Valgrind when it looks for the
+/// vDSO.
 #[expect(unsafe_code, reason = "the standard library has no CPU clock")]
 fn process_cpu_time() -> Duration {
     let mut time = std::mem::MaybeUninit::<libc::timespec>::zeroed();

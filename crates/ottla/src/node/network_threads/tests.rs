@@ -77,7 +77,7 @@ fn a_long_poll_holds_up_no_other_connection() {
 #[test]
 fn a_wait_for_the_disk_holds_up_no_other_connection() {
     let (threads, scheduler) = ungoverned();
-    check_served_beside(&threads, |released| aside(&mut || aside(&mut || _ = released.recv())));
+    check_served_beside(&threads, |released| run_blocking(&mut || run_blocking(&mut || _ = released.recv())));
     assert!(!scheduler.is_spread());
 }
 

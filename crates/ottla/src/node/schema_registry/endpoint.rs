@@ -9,10 +9,12 @@ use serde::de::DeserializeOwned;
 /// Registries limit a schema to about 1 MiB.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// It reads the system's CAs, so it is built at the first request.
+/// The client for registries without TLS or proxy settings. Building it reads the system's CAs, so that waits for the
+/// first request.
 static DEFAULT_CLIENT: LazyLock<Client> = LazyLock::new(http_server::client);
 
-/// Why a registry gave no verdict. Except for a setting, the text continues "the schema registry at URL".
+/// Why a registry gave no verdict. Each text but that of `InvalidSetting` continues the words "the schema registry at
+/// URL".
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error("{0}")]
@@ -42,7 +44,7 @@ pub(super) enum Login {
 }
 
 pub(super) struct Endpoint {
-    /// It has a password only if there is no `login`.
+    /// The registry's URL. A password in the URL takes the place of `login`.
     url: Url,
     login: Option<Login>,
     /// Present if the registry has TLS or proxy settings.

@@ -13,7 +13,8 @@ use wire::schema_id::SchemaId;
 use super::endpoint::{Endpoint, Failure, send};
 use super::{record_names, shortened};
 
-/// The header that makes Ottla's registry read its topic to the end first. Others ignore it.
+/// The header that makes Ottla's registry read its topic to the end before it answers. Other registries ignore the
+/// header.
 const CATCH_UP: &str = "ottla-catch-up";
 /// A registry may cut off a list of this length.
 const PAGE_LENGTH: usize = 1000;
@@ -21,7 +22,7 @@ const SUBJECTS_IN_FLIGHT_MAX: usize = 8;
 
 #[derive(Deserialize)]
 struct Version {
-    /// The subject after its alias.
+    /// The subject's real name, if it was asked for by an alias.
     subject: String,
     id: i32,
     guid: Option<String>,
@@ -48,7 +49,8 @@ struct Schema {
     schema: String,
 }
 
-/// The first pass works while the registry cannot read its topic. Only the second can refuse.
+/// Looks up a schema in up to two passes. The first accepts what the registry knows already, and so works while the
+/// registry cannot read its topic. Only the second, for which the registry catches up, can refuse.
 pub(super) async fn look_up(endpoint: Arc<Endpoint>, lookup: IdLookup) -> Result<IdVerdict, Failure> {
     let first = Pass { endpoint: &endpoint, lookup: &lookup, must_be_current: false };
     if first.verdict().await? == IdVerdict::Registered {
@@ -71,6 +73,7 @@ impl Pass<'_> {
         let Some(Schema { kind, schema }) = self.get(&self.schema_path()).await? else {
             return Ok(self.refusal("is not in the registry"));
         };
+
         let record_name = match kind.as_deref() {
             None | Some("AVRO") => record_names::of_avro(&schema)?,
             Some("JSON") => record_names::of_json_schema(&schema)?,
@@ -91,12 +94,13 @@ impl Pass<'_> {
         Ok(self.refusal(&format!("is not a version of the subject {subject}")))
     }
 
-    /// Each message of a Protobuf schema has its own subject.
+    /// Returns the verdict for a Protobuf schema, in which each message has its own subject.
     async fn verdict_for_messages(&self) -> Result<IdVerdict, Failure> {
         let path = format!("{}?format=serialized", self.schema_path());
         let Some(Schema { schema, .. }) = self.get(&path).await? else {
             return Ok(self.refusal("is not in the registry"));
         };
+
         let messages = record_names::of_protobuf(&schema)?;
         let mut verdicts = Vec::new();
         for group in messages.chunks(SUBJECTS_IN_FLIGHT_MAX) {
@@ -104,6 +108,7 @@ impl Pass<'_> {
                 group.iter().map(|message| self.verdict_for(Some(&message.name))).collect();
             verdicts.extend(try_join_all(requests).await?);
         }
+
         if !verdicts.contains(&IdVerdict::Registered) {
             return Ok(verdicts.into_iter().next().unwrap_or_else(|| self.refusal("has no message")));
         }
@@ -112,16 +117,19 @@ impl Pass<'_> {
         Ok(IdVerdict::RegisteredMessages(registered.map(|(message, _)| message.indexes).collect()))
     }
 
-    /// It starts at the subject, because that follows an alias, and fails if the broker may not see the subject.
+    /// Returns whether the schema is a version of the subject. The lookup starts at the subject and not at the id,
+    /// because that follows an alias, and fails if the broker may not see the subject.
     async fn is_version_of(&self, subject: &str) -> Result<bool, Failure> {
         let path = format!("/subjects/{}/versions", encode_segment(subject));
         let Some(latest) = self.get::<Version>(&format!("{path}/latest")).await? else { return Ok(false) };
         if latest.has(self.lookup.id) {
             return Ok(true);
         }
+
         if let Some(is_used) = self.is_used_by(&latest.subject).await {
             return Ok(is_used);
         }
+
         let numbers: Vec<i32> = self.get(&path).await?.unwrap_or_default();
         for number in numbers.into_iter().rev() {
             let version: Option<Version> = self.get(&format!("{path}/{number}")).await?;
@@ -132,7 +140,8 @@ impl Pass<'_> {
         Ok(false)
     }
 
-    /// Saves reading every version of a subject. Returns `None` if one request does not settle it.
+    /// Asks in one request whether the subject uses the schema, which saves reading every version. Returns `None` if
+    /// that request does not settle the question.
     async fn is_used_by(&self, subject: &str) -> Option<bool> {
         if let SchemaId::Guid(_) = self.lookup.id {
             let schema: Option<IgnoredAny> = self.get(&self.schema_path()).await.ok()?;
@@ -156,7 +165,8 @@ impl Pass<'_> {
         IdVerdict::NotRegistered(shortened(&format!("the {part}'s schema {id} {problem}")).into())
     }
 
-    /// Returns `None` if there is no such subject, version or schema. A plain 404 is from another kind of server.
+    /// Sends a GET request. Returns `None` if there is no such subject, version or schema. A 404 without one of the
+    /// registry's error codes is a failure, because it comes from another kind of server.
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Failure> {
         let mut request = self.endpoint.request(Method::GET, path);
         if self.must_be_current {

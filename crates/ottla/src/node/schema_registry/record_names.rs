@@ -60,6 +60,7 @@ pub(super) fn of_json_schema(schema: &str) -> Result<Option<String>, Failure> {
 pub(super) fn of_protobuf(serialized: &str) -> Result<Vec<MessageName>, Failure> {
     let bytes = BASE64.decode(serialized).map_err(|_| Failure::unexpected("it ignores format=serialized"))?;
     let file = FileDescriptor::decode(&*bytes).map_err(Failure::unexpected)?;
+
     let mut found = Vec::new();
     let mut name_bytes = 0;
     let mut scopes = vec![(file.package, Vec::<u32>::new(), file.messages)];
@@ -78,7 +79,7 @@ pub(super) fn of_protobuf(serialized: &str) -> Result<Vec<MessageName>, Failure>
     Ok(found)
 }
 
-/// A schema that is not an object, such as a union, has no attributes.
+/// Parses the top-level attributes of a schema. A schema that is not an object, such as a union, has none.
 fn attributes<'a, T: Default + Deserialize<'a>>(schema: &'a str) -> Result<T, Failure> {
     let parsed = if schema.trim_start().starts_with('{') {
         serde_json::from_str(schema)

@@ -8,7 +8,7 @@ use http_server::Client;
 use super::endpoint::{Endpoint, Failure, Login};
 
 const URL: &str = "confluent.schema.registry.url";
-/// The second has priority.
+/// The prefixes of the settings. A setting with the second prefix has priority.
 const PREFIXES: [&str; 2] = ["confluent.", "confluent.schema.registry."];
 const CREDENTIAL_SOURCES: [&str; 2] = ["basic.auth.credentials.source", "bearer.auth.credentials.source"];
 const OTHER_NAMES: [&str; 4] = ["basic.auth.user.info", "bearer.auth.token", "proxy.host", "proxy.port"];
@@ -19,19 +19,20 @@ pub struct RegistrySettings {
     /// Whether this node or its parent process will start a registry.
     pub expects_default: bool,
     urls: Vec<String>,
-    /// Without their prefix.
+    /// The login, TLS and proxy settings, without their prefix.
     properties: Properties,
 }
 
 impl RegistrySettings {
-    /// Removes the settings from those of a node. The URLs stay without their logins, because clients can
-    /// describe them.
+    /// Removes the registry's settings from those of a node. The URLs stay, but without their logins, because clients
+    /// can describe a broker's configs.
     pub fn take(node: &mut Properties) -> Self {
         let mut settings = Self::default();
         let Some(list) = node.get_mut(URL).filter(|list| !list.trim().is_empty()) else { return settings };
         settings.urls =
             list.split(',').map(str::trim).filter(|url| !url.is_empty()).map(str::to_owned).collect();
         *list = settings.urls.iter().map(|url| without_login(url)).collect::<Vec<_>>().join(",");
+
         for prefix in PREFIXES {
             for (name, value) in
                 node.extract_if(.., |name, _| name.strip_prefix(prefix).is_some_and(is_setting))
@@ -64,6 +65,7 @@ impl RegistrySettings {
                 return Err(Failure::InvalidSetting(format!("confluent.{name}={source} is not supported")));
             }
         }
+
         if let Some(info) = self.get("basic.auth.user.info") {
             let (user, password) = info.split_once(':').unwrap_or((info, ""));
             return Ok(Some(Login::Basic { user: user.to_owned(), password: password.to_owned() }));
@@ -92,7 +94,7 @@ fn is_setting(name: &str) -> bool {
     name.starts_with("ssl.") || CREDENTIAL_SOURCES.contains(&name) || OTHER_NAMES.contains(&name)
 }
 
-/// It also works on a URL that is invalid.
+/// Removes the user and the password from a URL, even from one that is invalid.
 fn without_login(url: &str) -> String {
     let Some((before, address)) = url.rsplit_once('@') else { return url.to_owned() };
     match before.split_once("://") {

@@ -11,7 +11,8 @@ use security::{Error, Result, Settings};
 use serde_json::Value;
 
 const FILE: &str = "ottla.audit.log.file";
-/// Clients retry many times a second, so the node's log has each line once per period, and no more than `LINES_MAX`.
+/// Clients retry many times a second, so the node's log has each line only once per period, and at most `LINES_MAX`
+/// lines.
 const PERIOD: Duration = Duration::from_secs(10);
 const LINES_MAX: usize = 100;
 const REASON_MAX: usize = 1000;
@@ -39,6 +40,7 @@ impl AuditLog {
         if let Some(Value::String(reason)) = event.get_mut("reason") {
             reason.truncate(reason.floor_char_boundary(REASON_MAX));
         }
+
         let text = |name: &str| event[name].as_str().unwrap_or_default().replace(char::is_control, "?");
         match event["event"].as_str() {
             Some("login_failed") => self.warn(format!(
@@ -59,6 +61,7 @@ impl AuditLog {
             )),
             _ => {}
         }
+
         if let Some(fields) = event.as_object_mut() {
             fields.shift_insert(0, "time".to_owned(), format!("{:.3}", jiff::Timestamp::now()).into());
         }
@@ -67,7 +70,8 @@ impl AuditLog {
         }
     }
 
-    /// The file is opened for each event, so that it can be rotated by renaming.
+    /// Appends to the audit file, if there is one. The file is opened for each event, so that it can be rotated by
+    /// renaming.
     fn append(&self, line: &str) -> io::Result<()> {
         self.path.iter().try_for_each(|path| {
             OpenOptions::new().create(true).append(true).mode(0o600).open(path)?.write_all(line.as_bytes())

@@ -16,16 +16,17 @@ const CLIENT_AUTH: &str = "ssl.client.auth";
 
 /// A consistent snapshot of the node's keys and credentials.
 pub struct Loaded {
-    /// By listener name.
+    /// The TLS state of each listener, by name.
     pub tls: BTreeMap<String, ServerTls>,
-    /// By listener name.
+    /// The SASL server of each listener, by name.
     pub sasl: BTreeMap<String, Arc<Server>>,
     /// Whether any connection of the node uses TLS or SASL.
     pub is_secured: bool,
-    /// What will make handshakes fail. A node still starts, but a reload must add none.
+    /// The faults that will make handshakes fail. A node still starts with them, but a reload must not add any.
     pub(super) problems: Vec<String>,
     pub(super) warnings: Vec<String>,
-    /// A node that is only a controller needs no credentials for brokers.
+    /// The connector to other brokers. The error is kept, because a node that is only a controller needs no
+    /// credentials for brokers.
     inter_broker: Result<Connector>,
     controller: Connector,
 }
@@ -48,11 +49,13 @@ impl Loaded {
             inter_broker: Ok(Connector::default()),
             controller: Connector::default(),
         };
+
         for listener in &config.listeners {
             loaded
                 .add(listener, is_between_nodes(config, listener), settings, files, now)
                 .map_err(|error| error.context(format_args!("listener {}", listener.name)))?;
         }
+
         let connector = |listener, setting: &str| {
             let credentials = || {
                 let mechanism = Mechanism::parse(settings.get(setting).unwrap_or("GSSAPI"))?;
@@ -70,6 +73,7 @@ impl Loaded {
                     error.context(format_args!("connections to the listener {listener} of other nodes"))
                 })
         };
+
         let inter_broker = connector(&config.inter_broker_listener, "sasl.mechanism.inter.broker.protocol");
         loaded.controller = connector(controller, "sasl.mechanism.controller.protocol")?;
         loaded.inter_broker = if config.roles.broker { Ok(inter_broker?) } else { inter_broker };
@@ -86,6 +90,7 @@ impl Loaded {
     ) -> Result<()> {
         let (name, protocol) = (&listener.name, listener.security_protocol);
         self.is_secured |= protocol != SecurityProtocol::Plaintext;
+
         let mut settings = node.clone();
         if protocol.has_sasl() {
             self.sasl.insert(name.clone(), Arc::new(Server::load(node, name, files)?));
@@ -94,6 +99,7 @@ impl Loaded {
         if !protocol.has_tls() {
             return Ok(());
         }
+
         let settings = settings.for_listener(name);
         if settings.get(CLIENT_AUTH).is_none() && node.get(CLIENT_AUTH).is_some_and(|mode| mode != "none") {
             self.warnings.push(format!(
@@ -101,6 +107,7 @@ impl Loaded {
                 name.to_lowercase()
             ));
         }
+
         let tls = ServerTls::load(&settings, files)?;
         if tls.certificate.expires < now {
             self.problems.push(format!(

@@ -8,17 +8,17 @@ use base::sync::Mutex;
 use net::system::SYSTEM;
 use security::Environment;
 
-/// More directories in which a dynamic config may name files.
+/// The setting with further directories in which a dynamic config may name files.
 pub(super) const ALLOWED_PATHS: &str = "ottla.security.allowed.paths";
 
-/// By path. `None`: it cannot be read.
+/// The contents of files by path; `None` for a file that cannot be read.
 pub(super) type Contents = BTreeMap<String, Option<Vec<u8>>>;
 
 #[derive(Default)]
 pub(super) struct Files {
-    /// `None`: any file may be read.
+    /// The directories in which files may be read, or `None` if any file may be.
     allowed: Option<Vec<PathBuf>>,
-    /// Contents are compared, because a replaced file may keep its size and time.
+    /// The files that have been read. Their contents are compared, because a replaced file may keep its size and time.
     seen: Mutex<Contents>,
 }
 
@@ -56,15 +56,14 @@ impl Files {
 
 impl Environment for Files {
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
-        if self
-            .allowed
-            .as_ref()
-            .is_some_and(|allowed| !directory_of(path).is_some_and(|directory| allowed.contains(&directory)))
+        if let Some(allowed) = &self.allowed
+            && !directory_of(path).is_some_and(|directory| allowed.contains(&directory))
         {
             return Err(io::Error::other(format!(
                 "it is neither beside a file of the node's own settings nor in {ALLOWED_PATHS}"
             )));
         }
+
         // All listeners get the same contents, even if the file is replaced meanwhile.
         if let Some(Some(contents)) = self.seen.lock().get(path) {
             return Ok(contents.clone());
@@ -87,7 +86,8 @@ impl Environment for Files {
     }
 }
 
-/// Links are not resolved: the operator owns them, and certificate renewal often changes their targets.
+/// Returns the directory of a file. Links are not resolved: the operator owns them, and certificate renewal often
+/// changes their targets.
 fn directory_of(path: &str) -> Option<PathBuf> {
     let path = std::path::absolute(path)
         .ok()

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::{NodeSecurity, relevant};
 use crate::services::UserHost;
 
-/// The listener of audit events.
+/// The listener name that audit events have for HTTP requests.
 const HTTP: &str = "HTTP";
 
 struct NodeUsers {
@@ -49,11 +49,12 @@ impl NodeSecurity {
             && settings.get("ssl.client.auth").is_some_and(|mode| !mode.eq_ignore_ascii_case("none"))
     }
 
-    /// Returns `None` if the node has neither logins nor ACLs.
+    /// Returns the node's users and ACLs for an HTTP port, or `None` if the node has neither logins nor ACLs.
     pub fn http_users(self: &Arc<Self>, broker: &Arc<Broker>) -> Option<Arc<dyn UserHost>> {
         let listeners = self.user_listeners();
-        let requires_login =
-            listeners.iter().any(|one| one.security_protocol.has_sasl() || self.checks_certificates(one));
+        let requires_login = listeners
+            .iter()
+            .any(|listener| listener.security_protocol.has_sasl() || self.checks_certificates(listener));
         let listeners = listeners.into_iter().map(|listener| listener.name.clone()).collect();
         (requires_login || broker.access().policy().is_some()).then(|| {
             Arc::new(NodeUsers { broker: broker.clone(), security: self.clone(), listeners, requires_login })
@@ -62,10 +63,11 @@ impl NodeSecurity {
     }
 
     pub(super) fn https_listener(&self) -> Option<&base::config::Listener> {
-        self.user_listeners().into_iter().find(|one| one.security_protocol.has_tls())
+        self.user_listeners().into_iter().find(|listener| listener.security_protocol.has_tls())
     }
 
-    /// The default `ssl.*` settings of HTTPS ports: those of the first TLS listener. Its client certificates are accepted.
+    /// Returns the default `ssl.*` settings of HTTPS ports, which are those of the first TLS listener. If that
+    /// listener checks client certificates, HTTPS accepts them too.
     pub fn https_settings(&self) -> Properties {
         let Some(listener) = self.https_listener() else { return Properties::new() };
         let mut settings = relevant(&self.config.layers).for_listener(&listener.name);
@@ -82,12 +84,13 @@ impl NodeSecurity {
             settings.retain(|name| name.starts_with("ssl.keystore."));
             settings
         };
+
         let mut listeners = self.user_listeners();
-        listeners.retain(|one| one.security_protocol.has_tls());
-        let first = listeners.first().map(|one| key_store(one));
-        listeners.retain(|one| Some(key_store(one)) == first);
-        listeners.sort_by_key(|one| one.name != self.config.inter_broker_listener);
-        listeners.into_iter().map(|one| one.name.as_str()).collect()
+        listeners.retain(|listener| listener.security_protocol.has_tls());
+        let first = listeners.first().map(|listener| key_store(listener));
+        listeners.retain(|listener| Some(key_store(listener)) == first);
+        listeners.sort_by_key(|listener| listener.name != self.config.inter_broker_listener);
+        listeners.into_iter().map(|listener| listener.name.as_str()).collect()
     }
 }
 
@@ -104,6 +107,7 @@ pub fn client_settings(config: &NodeConfig) -> Result<Properties> {
             ClientCredentials::settings_of_node(&node, listener, mechanism, SYSTEM)?
         }
     };
+
     settings.retain(|name| client::Security::is_setting(name) && name != "ssl.client.auth");
     settings.set("security.protocol", protocol.name());
     Ok(settings.properties().clone())
@@ -148,7 +152,7 @@ impl Users for NodeUsers {
     fn authenticate<'a>(&'a self, credentials: &'a Credentials) -> Pending<'a, Login> {
         let (broker, security, listeners, credentials) =
             (self.broker.clone(), self.security.clone(), self.listeners.clone(), credentials.clone());
-        // Salting a password takes milliseconds.
+        // Salting a password takes milliseconds, so it must not run on a network thread.
         let verified =
             tokio::task::spawn_blocking(move || Self::verify(&broker, &security, &listeners, &credentials));
         Box::pin(async { verified.await.map_err(|error| Error::Unavailable(error.to_string()))? })

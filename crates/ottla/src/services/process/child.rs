@@ -21,9 +21,10 @@ use crate::error::ServiceError;
 use crate::node::logging;
 use crate::services::{KINDS, Kind, kafka_users};
 
+/// The longest error message that is sent to the parent, in bytes.
 const FAILURE_MAX: usize = 8 << 10;
 
-/// Set in the process of a service.
+/// The connection to the parent. Only the process of a service has one.
 static PARENT: OnceLock<Arc<Parent>> = OnceLock::new();
 
 /// The connection to the parent, and what its messages change.
@@ -40,11 +41,13 @@ impl Parent {
         line.len() <= REPORT_MAX && self.socket.lock().write_all(&line).is_ok()
     }
 
+    /// Ends the process. An error is reported to the parent first.
     fn exit(&self, outcome: Result<(), ServiceError>) -> ! {
         let Err(error) = outcome else { std::process::exit(0) };
         if matches!(&error, ServiceError::Io(cause) if StaleState::is_cause_of(cause)) {
             std::process::exit(EXIT_STALE_STATE);
         }
+
         let mut message = error.to_string();
         message.truncate(message.floor_char_boundary(FAILURE_MAX));
         self.send(&Report::Failed(message));
@@ -52,10 +55,11 @@ impl Parent {
     }
 
     /// Completes at the parent's order or at SIGTERM. Ctrl-C reaches the whole process group, and is the parent's to handle.
-    async fn told_to_stop(&self) {
+    async fn stop_requested(&self) {
         let _ = self.runtime.set(Handle::current());
         // Earlier pings went unanswered, and the configured stall timeout applies only after the first answer.
         self.send(&Report::Pong);
+
         let (_ignored, mut terminate) =
             (signal(SignalKind::interrupt()), signal(SignalKind::terminate()).ok());
         tokio::select! {
@@ -69,19 +73,20 @@ impl Parent {
 #[cfg(feature = "services")]
 pub fn report_findings(current: impl Fn() -> Vec<reports::findings::Finding> + Send + 'static) {
     const INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);
-    /// So many fit into a report. Problems come first.
+    /// The number of findings that fit into a report. Those that are cut off are the least severe.
     const FINDINGS_MAX: usize = 2000;
     let Some(parent) = PARENT.get() else { return };
     tokio::spawn(async move {
         let mut sent = Vec::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let for_metrics = |found: reports::findings::Finding| {
-                reports::findings::Finding::new(found.subject, found.code, "").with_remedy("")
+            let for_metrics = |finding: reports::findings::Finding| {
+                reports::findings::Finding::new(finding.subject, finding.code, "").with_remedy("")
             };
             let mut all = Vec::from_iter(current().into_iter().map(for_metrics));
             all.sort_by_key(|finding| finding.severity);
             all.truncate(FINDINGS_MAX);
+
             if all != sent && parent.send(&Report::Findings(all.clone())) {
                 sent = all;
             }
@@ -101,22 +106,28 @@ pub fn run_child(name: &str) -> Result<(), ServiceError> {
     serve(kind).map_err(|source| ServiceError::NoParent { name: kind.name, source })
 }
 
+/// Sets this process up as the parent's first messages say, starts the service on a thread, and then follows the parent's orders.
 fn serve(kind: &'static Kind) -> io::Result<()> {
+    // `Launch` documents the order of the descriptors.
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut descriptors = receive_descriptors(&socket)?.into_iter();
     replace_stdin(descriptors.next().ok_or(io::ErrorKind::UnexpectedEof)?)?;
     thread_events::connect(descriptors.next().ok_or(io::ErrorKind::UnexpectedEof)?.into());
+
+    // The error is logged later, because logging has not started yet.
     #[cfg(target_os = "linux")]
-    let warning = tie_to_parent(kind.name).err();
+    let tie_error = tie_to_parent(kind.name).err();
     #[cfg(not(target_os = "linux"))]
-    let warning = None::<io::Error>;
+    let tie_error = None::<io::Error>;
+
     let mut lines = BufReader::new(socket.try_clone()?).lines();
     let mut launch: Launch = serde_json::from_str(&lines.next().ok_or(io::ErrorKind::UnexpectedEof)??)?;
     let parent =
         Arc::new(Parent { socket: Mutex::new(socket), runtime: OnceLock::new(), stop: Notify::new() });
     PARENT.get_or_init(|| parent.clone());
+
     if launch.has_lock {
-        // It must stay open until the process has exited.
+        // The directory lock must stay open until the process has exited.
         std::mem::forget(descriptors.next());
     }
     if launch.logs {
@@ -131,37 +142,73 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
     });
     let mut log_filter = None;
     apply(&mut launch.current, &mut log_filter);
-    warning.iter().for_each(|error| tracing::warn!(service = kind.name, %error, "cannot set oom_score_adj"));
-    // No other thread exists yet.
+    if let Some(error) = tie_error {
+        tracing::warn!(service = kind.name, %error, "cannot set oom_score_adj");
+    }
+
+    // Landlock confines only this thread and its future threads, so no other thread may exist yet.
     #[cfg(target_os = "linux")]
-    match if base::platform::is_portable() {
+    confine_or_exit(kind, &launch, &parent);
+
+    let users = ParentUsers::new(&launch.users, parent.clone());
+    let sockets = descriptors.map(TcpListener::from).collect();
+    spawn_service(kind, launch, users.clone(), sockets, parent.clone())?;
+
+    follow_orders(lines, &parent, users.as_deref(), log_filter)
+}
+
+/// Confines the process if the kernel can. Any other failure to do so ends the process.
+#[cfg(target_os = "linux")]
+fn confine_or_exit(kind: &Kind, launch: &Launch, parent: &Parent) {
+    let is_confined = if base::platform::is_portable() {
         Ok(false)
     } else {
         super::sandbox::confine((kind.writable)(&launch.context, &launch.properties).as_deref())
-    } {
+    };
+    match is_confined {
         Ok(true) => {}
         Ok(false) => {
             tracing::info!(service = kind.name, "the service is not confined: Landlock is unavailable")
         }
         Err(error) => parent.exit(Err(ServiceError::Sandbox(error.into()))),
     }
-    let users = ParentUsers::new(&launch.users, parent.clone());
-    let (own, own_users, sockets) =
-        (parent.clone(), users.clone(), descriptors.map(TcpListener::from).collect());
+}
+
+/// Builds and runs the service on a new thread, which ends the process when the service ends.
+fn spawn_service(
+    kind: &'static Kind,
+    launch: Launch,
+    users: Option<Arc<ParentUsers>>,
+    sockets: Vec<TcpListener>,
+    parent: Arc<Parent>,
+) -> io::Result<()> {
     std::thread::Builder::new().name(kind.name.to_owned()).stack_size(STACK_BYTES).spawn(move || {
         // The parent has built the service too, and logged the warnings about its settings.
         let silent = tracing::subscriber::NoSubscriber::new();
-        let built = tracing::subscriber::with_default(silent, || build(kind, launch, own_users, sockets));
+        let built = tracing::subscriber::with_default(silent, || build(kind, launch, users, sockets));
         tracing::callsite::rebuild_interest_cache();
-        own.exit(built.and_then(|(listener, service)| {
-            supervisor::run(kind.name, &*service, &listener, own.told_to_stop()).map_err(ServiceError::Io)
+
+        parent.exit(built.and_then(|(listener, service)| {
+            supervisor::run(kind.name, &*service, &listener, parent.stop_requested())
+                .map_err(ServiceError::Io)
         }))
     })?;
+    Ok(())
+}
+
+/// Handles the parent's messages until it closes the socket.
+fn follow_orders(
+    lines: io::Lines<impl BufRead>,
+    parent: &Arc<Parent>,
+    users: Option<&ParentUsers>,
+    mut log_filter: Option<String>,
+) -> io::Result<()> {
     let mut trimmer = crate::heap::Trimmer::new();
     for line in lines.map_while(Result::ok) {
         match serde_json::from_str(&line)? {
             Order::Ping(mut current) => {
                 apply(&mut current, &mut log_filter);
+                // The service's runtime answers, so that the parent notices if it hangs.
                 if let Some(runtime) = parent.runtime.get() {
                     let parent = parent.clone();
                     runtime.spawn(async move { parent.send(&Report::Pong) });
@@ -169,7 +216,7 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
                 trimmer.tick(crate::heap::release_free_memory);
             }
             Order::Users(answer) => {
-                if let Some(users) = &users {
+                if let Some(users) = users {
                     users.receive(answer);
                 }
             }
@@ -179,6 +226,7 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
     Ok(())
 }
 
+/// Builds the service on the sockets that the parent has bound. The first socket is its main listener.
 fn build(
     kind: &Kind,
     launch: Launch,
@@ -191,6 +239,7 @@ fn build(
         UserSource::Kafka => Some(kafka_users(&context)?),
         UserSource::Parent(_) => Some(users.expect("they were created from the same source")),
     };
+
     if sockets.is_empty() {
         return Err(ServiceError::NoListener);
     }
@@ -199,7 +248,8 @@ fn build(
     Ok((listener, context.build(kind, properties, access)?))
 }
 
-/// A filter that the service has set itself stays until the parent's changes.
+/// Applies the settings that change while the service runs. `applied` is the parent's last log filter: a filter that
+/// the service has set itself stays until the parent's changes.
 fn apply(current: &mut Current, applied: &mut Option<String>) {
     if let Some(stores) = current.stores.take() {
         net::key_stores::publish(stores.into_iter().map(Into::into).collect());
@@ -211,7 +261,7 @@ fn apply(current: &mut Current, applied: &mut Option<String>) {
     }
 }
 
-/// A file source connector without a file reads the node's standard input.
+/// Makes the node's standard input that of this process, because a file source connector without a file reads it.
 #[expect(unsafe_code, reason = "the standard library cannot replace a standard stream")]
 fn replace_stdin(input: OwnedFd) -> io::Result<()> {
     // SAFETY: both descriptors are open, and no other thread exists that could be using standard input.
@@ -228,7 +278,7 @@ fn tie_to_parent(name: &str) -> io::Result<()> {
     if base::platform::is_portable() {
         return Ok(());
     }
-    // If this fails, the end of the socket still ends the process.
+    // If this fails, the process still ends when it reads the end of the socket.
     let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
     let _ = std::fs::write("/proc/self/comm", format!("ottla-{name}"));
     std::fs::write("/proc/self/oom_score_adj", "1000")

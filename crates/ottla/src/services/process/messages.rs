@@ -32,11 +32,11 @@ pub struct Launch {
     pub context: Context,
     pub properties: Properties,
     pub users: UserSource,
-    /// From `Access::hand_over`.
+    /// The state of the listeners, from `Access::hand_over`.
     pub listeners: serde_json::Value,
     pub has_lock: bool,
     pub logs: bool,
-    /// The reasons, by work.
+    /// The suspended work, each with the reason.
     pub suspended: BTreeMap<String, String>,
     pub current: Current,
 }
@@ -66,7 +66,7 @@ impl From<ListenerStores> for Published {
     }
 }
 
-/// From the parent.
+/// A message from the parent.
 #[derive(Serialize, Deserialize)]
 pub enum Order {
     Ping(Current),
@@ -74,15 +74,15 @@ pub enum Order {
     Stop,
 }
 
-/// From the child.
+/// A message from the child.
 #[derive(Serialize, Deserialize)]
 pub enum Report {
     /// The service's runtime has run a task.
     Pong,
     Users(Request),
-    /// Its current findings, for the node's metrics.
+    /// The service's current findings, for the node's metrics.
     Findings(Vec<reports::findings::Finding>),
-    /// It is about to exit for this reason.
+    /// The child is about to exit for this reason.
     Failed(String),
 }
 
@@ -102,17 +102,19 @@ pub fn send_descriptors(socket: &UnixStream, descriptors: &[BorrowedFd<'_>]) -> 
     Ok(())
 }
 
-/// Programs that this process starts do not inherit them.
+/// Receives the descriptors of [`send_descriptors`]. Programs that this process starts do not inherit them.
 pub fn receive_descriptors(socket: &UnixStream) -> io::Result<Vec<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::empty())?;
+
     let mut descriptors = Vec::new();
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(received) = message {
             descriptors.extend(received);
         }
     }
-    descriptors.iter().try_for_each(|one| fcntl_setfd(one, FdFlags::CLOEXEC))?;
+
+    descriptors.iter().try_for_each(|descriptor| fcntl_setfd(descriptor, FdFlags::CLOEXEC))?;
     Ok(descriptors)
 }

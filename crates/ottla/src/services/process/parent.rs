@@ -33,10 +33,11 @@ use crate::services::{Context, Kind};
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// Memory is sampled so often that a service that grows at this rate cannot pass the limit unseen.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
+/// The shortest and the longest time between two samples of the memory.
 const SAMPLE_INTERVAL_MS: (u64, u64) = (10, 1000);
 
 type Failure = (Reason, String);
-/// For messages, and for thread events.
+/// The parent's ends of the sockets: one for messages, and one for thread events.
 type Sockets = (UnixStream, UnixDatagram);
 
 /// Runs a service in a new process each time.
@@ -46,7 +47,7 @@ pub struct ChildProcess {
     properties: Properties,
     stall_timeout: Duration,
     directory_lock: Option<Arc<File>>,
-    /// Its index in the context's monitor.
+    /// The service's index in the context's monitor.
     index: usize,
     suspensions: Suspensions,
 }
@@ -70,29 +71,34 @@ impl ChildProcess {
         }
     }
 
-    /// Returns `None` if the service has ended because its state is stale.
+    /// Runs one process of the service to its end, and returns why it ended. Returns `None` if that was because its
+    /// state is stale.
     fn run_once(
         &mut self,
         service: &dyn Service,
         listener: &TcpListener,
         stop: watch::Receiver<bool>,
     ) -> io::Result<Option<Failure>> {
-        // Its blocking threads check passwords.
+        // The runtime's blocking threads check passwords.
         let runtime =
             tokio::runtime::Builder::new_current_thread().max_blocking_threads(2).enable_all().build()?;
+
         self.context.monitor.record_start(self.index);
         let (mut child, sockets) = self.spawn(service, listener)?;
         let mut evidence = Evidence::new(child.id());
         let watch = self.watch(child.id(), sockets, service, stop, &mut evidence);
         let failure = runtime.block_on(service_runtime::panics::catch(watch));
-        // This does not change the status of a process that is already exiting.
+
+        // The kill does not change the status of a process that is already exiting.
         let _ = child.kill();
         let status = child.wait()?;
         if status.code() == Some(EXIT_STALE_STATE) {
             return Ok(None);
         }
+
         let failure = failure.ok_or_else(|| io::Error::other("its supervisor panicked"))??;
         let failure = failure.unwrap_or_else(|| self.explain(status));
+
         // The failure's own text reaches all users of the service, so it does not name the work.
         if let Some(work) = evidence.culprit {
             let is_suspended = self.suspensions.blame(&work, &failure.1, std::time::Instant::now());
@@ -101,14 +107,18 @@ impl ChildProcess {
         Ok(Some(failure))
     }
 
+    /// Starts the process. The descriptors are sent first, and wait in the socket until the child reads them.
     fn spawn(&self, service: &dyn Service, listener: &TcpListener) -> io::Result<(Child, Sockets)> {
-        let ((own, other), input) = (UnixStream::pair()?, io::stdin());
-        let (events, sender) = UnixDatagram::pair()?;
-        let mut descriptors = vec![input.as_fd(), sender.as_fd()];
+        let (parent_end, child_end) = UnixStream::pair()?;
+        let (events, event_sender) = UnixDatagram::pair()?;
+
+        let input = io::stdin();
+        let mut descriptors = vec![input.as_fd(), event_sender.as_fd()];
         descriptors.extend(self.directory_lock.as_deref().map(File::as_fd));
         descriptors
             .extend(std::iter::once(listener).chain(service.access().other_sockets()).map(AsFd::as_fd));
-        send_descriptors(&own, &descriptors)?;
+        send_descriptors(&parent_end, &descriptors)?;
+
         // This link leads to the running version even after an upgrade has replaced the file.
         let running = Path::new("/proc/self/exe");
         let child =
@@ -116,12 +126,13 @@ impl ChildProcess {
                 .arg0("ottla")
                 .args([CHILD_SERVICE, self.name])
                 .env_remove(NOTIFY_SOCKET)
-                .stdin(OwnedFd::from(other))
+                .stdin(OwnedFd::from(child_end))
                 .spawn()?;
-        Ok((child, (own, events)))
+        Ok((child, (parent_end, events)))
     }
 
-    /// Returns when the child exits or must be killed, with the reason unless only its exit status has one.
+    /// Supervises the child with process id `id` until it exits or must be killed. Returns the failure, or `None` if
+    /// only the exit status can explain the end.
     async fn watch(
         &mut self,
         id: u32,
@@ -132,12 +143,15 @@ impl ChildProcess {
     ) -> io::Result<Option<Failure>> {
         socket.set_nonblocking(true)?;
         events.set_nonblocking(true)?;
-        let (events, mut datagram) = (tokio::net::UnixDatagram::from_std(events)?, vec![0; DATAGRAM_MAX]);
+        let events = tokio::net::UnixDatagram::from_std(events)?;
         let (reader, mut writer) = tokio::net::UnixStream::from_std(socket)?.into_split();
+
         let (monitor, index) = (self.context.monitor.clone(), self.index);
         let sample = || monitor.record_memory(index, memory_of(id).unwrap_or(0));
         let mut sent_stores = None;
         let launch = encode(&self.launch(service, current(&sample(), &mut sent_stores)));
+
+        // A task writes the messages, so that a child that does not read cannot block the checks below.
         let (orders, mut queue) = mpsc::unbounded_channel::<Order>();
         tokio::spawn(async move {
             writer.write_all(&launch).await?;
@@ -146,16 +160,27 @@ impl ChildProcess {
             }
             io::Result::Ok(())
         });
+
         let mut users = self.context.user_host.clone().map(|host| UserServer::new(host, orders.clone()));
-        let (mut reader, mut line, mut reported) = (BufReader::new(reader), Vec::new(), None);
-        let (mut pings, mut next_sample, mut kill_at) = (interval(PING_INTERVAL), Instant::now(), None);
+        let mut datagram = vec![0; DATAGRAM_MAX];
+        let mut reader = BufReader::new(reader);
+        let mut line = Vec::new();
+        let mut reported = None;
+        let mut next_sample = Instant::now();
+        let mut kill_at = None;
+
         // Pings are counted instead of time, so that a pause of the whole machine is no stall.
+        let mut pings = interval(PING_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut silence, mut silence_max) = (Duration::ZERO, self.stall_timeout.max(STALL_TIMEOUT_DEFAULT));
+        let mut silence = Duration::ZERO;
+        // A short stall timeout applies only after the first answer, so that the service has time to start.
+        let mut silence_max = self.stall_timeout.max(STALL_TIMEOUT_DEFAULT);
+
         loop {
             let mut limited = (&mut reader).take((REPORT_MAX - line.len()) as u64);
             tokio::select! {
-                // The last event of a thread precedes the end of the messages, and no flood of those delays a check.
+                // The order matters. A thread's last event is read before the end of the messages, and the messages
+                // come last, so that a flood of them delays no check.
                 biased;
                 length = events.recv(&mut datagram) => {
                     let Some((thread, event)) = Event::decode(&datagram[..length?]) else { continue };
@@ -169,6 +194,7 @@ impl ChildProcess {
                         Event::Entered(_) | Event::Aborted => {}
                     }
                 }
+
                 _ = pings.tick() => {
                     if silence >= silence_max {
                         return Ok(Some((Reason::Stall, format!("it did not respond for {} s", silence.as_secs()))));
@@ -180,6 +206,7 @@ impl ChildProcess {
                     evidence.update(allowance.used < allowance.bytes / 2);
                     let _ = orders.send(Order::Ping(current(&allowance, &mut sent_stores)));
                 }
+
                 () = sleep_until(next_sample) => {
                     let allowance = sample();
                     if allowance.must_end {
@@ -189,10 +216,12 @@ impl ChildProcess {
                     let pause = (allowance.free / GROWTH_BYTES_PER_MS).clamp(SAMPLE_INTERVAL_MS.0, SAMPLE_INTERVAL_MS.1);
                     next_sample = Instant::now() + Duration::from_millis(pause);
                 }
+
                 () = async { drop(stop.wait_for(|stop| *stop).await) }, if kill_at.is_none() => {
                     let _ = orders.send(Order::Stop);
                     kill_at = Some(Instant::now() + STOP_TIMEOUT + Duration::from_secs(5));
                 }
+
                 _ = limited.read_until(b'\n', &mut line) => {
                     if !line.ends_with(b"\n") {
                         return Ok(reported);
@@ -205,6 +234,7 @@ impl ChildProcess {
                     }
                 }
             }
+
             if kill_at.is_some_and(|at| at < Instant::now()) {
                 tracing::warn!(service = self.name, "the service did not stop in time and is killed");
                 return Ok(None);
@@ -235,6 +265,7 @@ impl ChildProcess {
         )
     }
 
+    /// Returns the failure that an exit status indicates.
     fn explain(&self, status: ExitStatus) -> Failure {
         match (status.code(), status.signal()) {
             (Some(EXIT_OVER_LIMIT), _) => self.over_limit(),
@@ -247,6 +278,7 @@ impl ChildProcess {
     }
 }
 
+/// Returns the settings to send with a ping. The key stores are included only if they differ from `sent_stores`.
 fn current(allowance: &Allowance, sent_stores: &mut Option<Arc<[Published]>>) -> Current {
     let previous = std::mem::replace(sent_stores, key_stores::published());
     let changed = sent_stores.as_ref().filter(|now| previous.is_none_or(|before| !Arc::ptr_eq(&before, now)));
@@ -264,6 +296,7 @@ impl Runner for ChildProcess {
         let failure = self.run_once(service, listener, stop);
         let failure =
             failure.unwrap_or_else(|error| Some((Reason::Error, format!("its process cannot run: {error}"))));
+
         if self.context.monitor.is_stopping() {
             self.context.monitor.record_exit(self.index, None);
             return Ok(());

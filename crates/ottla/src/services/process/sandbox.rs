@@ -1,7 +1,7 @@
 //! Confines the process of a service, and the programs that it starts, with Linux's Landlock.
 //!
-//! It backs up the services' own checks of names and paths. Reading is not restricted: Landlock names what is allowed by inode,
-//! so it would deny every certificate or system file that is replaced later.
+//! Landlock is a second line of defense behind the services' own checks of names and paths. Reading is not restricted:
+//! Landlock names what is allowed by inode, so it would deny every certificate or system file that is replaced later.
 
 use std::path::{Path, PathBuf};
 
@@ -37,10 +37,11 @@ pub fn confine(writable: Option<&[PathBuf]>) -> Result<bool, RulesetError> {
     Ok(created.restrict_self()?.ruleset != RulesetStatus::NotEnforced)
 }
 
-/// A rule needs an inode that stays, and a file or a missing directory may be created or replaced later.
+/// Returns the closest existing directory at or above `path`. A rule needs an inode that stays, and a file or a
+/// missing directory may be created or replaced later.
 fn nearest_directory(path: &Path) -> Option<PathBuf> {
     let path = path.canonicalize().or_else(|_| std::path::absolute(path)).ok()?;
-    path.ancestors().find(|place| place.is_dir()).map(Path::to_owned)
+    path.ancestors().find(|ancestor| ancestor.is_dir()).map(Path::to_owned)
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Finds the stored work that has ended the process of a service, and suspends it once that has happened repeatedly.
 //!
-//! Invariant: work is blamed only on evidence. Its thread aborted the process, or its threads took more than half of the
-//! memory by which the process grew. Any other failure, such as that of a request, suspends nothing.
+//! Invariant: work is blamed only on evidence: either a thread of the work aborted the process, or its threads took
+//! more than half of the memory by which the process grew. Any other failure, such as that of a request, suspends
+//! nothing.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,17 +12,18 @@ use super::thread_events::Event;
 const FAILURES_MAX: usize = 3;
 const FAILURE_WINDOW: Duration = Duration::from_secs(3600);
 
-/// The failures that work has caused. It outlives the processes of a service, but not the node.
+/// The failures that stored work has caused. The record outlives the processes of a service, but not the node.
 #[derive(Default)]
 pub struct Suspensions {
-    /// Of all work together, or each of a user's many queries could end the service several times.
+    /// The failures of all work together. Counted separately, each of a user's many queries could end the service
+    /// several times.
     failures: Vec<Instant>,
-    /// The reasons, by work.
+    /// The suspended work, each with the reason.
     pub suspended: BTreeMap<String, String>,
 }
 
 impl Suspensions {
-    /// Returns whether this failure suspends the work.
+    /// Records that `work` has ended the service, and returns whether this failure suspends it.
     pub fn blame(&mut self, work: &str, cause: &str, now: Instant) -> bool {
         self.failures.retain(|at| now.duration_since(*at) < FAILURE_WINDOW);
         self.failures.push(now);
@@ -29,6 +31,7 @@ impl Suspensions {
         if count < FAILURES_MAX {
             return false;
         }
+
         let reason = format!(
             "suspended, because it ended its service, which has happened {count} times within an hour: {cause}"
         );
@@ -69,14 +72,17 @@ impl Evidence {
         }
     }
 
-    /// Forgets the threads that have exited. While `is_low`, the memory that was taken so far is no evidence.
+    /// Forgets the threads that have exited. `is_low` says that the process uses little memory: the baselines then
+    /// move up, because what was taken so far is no evidence.
     pub fn update(&mut self, is_low: bool) {
         if is_low {
             self.baseline = page_faults(self.process, None).unwrap_or(self.baseline);
         }
         self.threads.retain(|thread, (_, baseline)| {
             let faults = page_faults(self.process, Some(*thread));
-            *baseline = faults.filter(|_| is_low).unwrap_or(*baseline);
+            if is_low && let Some(faults) = faults {
+                *baseline = faults;
+            }
             faults.is_some()
         });
     }
@@ -88,16 +94,21 @@ impl Evidence {
             let refused = self.refused.filter(|(by, _)| thread.is_none_or(|thread| thread == *by));
             (faults * crate::procfs::page_size()).saturating_add(refused.map_or(0, |(_, bytes)| bytes))
         };
+
         let mut by_work = BTreeMap::<&str, u64>::new();
         for (thread, (work, baseline)) in self.threads.iter().filter(|(_, (work, _))| !work.is_empty()) {
             *by_work.entry(work).or_default() += bytes(Some(*thread), *baseline);
         }
+
         let total = bytes(None, self.baseline);
-        self.culprit = by_work.into_iter().find(|(_, own)| *own > total / 2).map(|(work, _)| work.to_owned());
+        self.culprit = by_work
+            .into_iter()
+            .find(|(_, work_bytes)| *work_bytes > total / 2)
+            .map(|(work, _)| work.to_owned());
     }
 }
 
-/// The minor page faults of a thread, or of all that the process has had.
+/// Returns the minor page faults of a thread, or with `None` of all threads that the process has had.
 fn page_faults(process: u32, thread: Option<u32>) -> Option<u64> {
     let task = thread.map(|thread| format!("/task/{thread}")).unwrap_or_default();
     // A thread's name may be any bytes.

@@ -1,11 +1,12 @@
 //! What the threads of a service tell its supervisor about themselves, in datagrams on a socket of their own.
 //!
-//! The allocator and a signal handler send some, so those neither allocate nor lock.
+//! The allocator and a signal handler send `Refused` and `Aborted`, so sending those neither allocates nor locks.
 
 use std::os::unix::net::UnixDatagram;
 use std::sync::OnceLock;
 
-/// The kind, the thread's id and a number of bytes. The name of the work follows.
+/// The size of a datagram's header: the kind of event, the thread's id and a number of bytes. The name of the work
+/// follows.
 const HEADER: usize = 1 + 4 + 8;
 pub const DATAGRAM_MAX: usize = 64 << 10;
 
@@ -14,13 +15,13 @@ static SUPERVISOR: OnceLock<UnixDatagram> = OnceLock::new();
 /// What happened on a thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event<'a> {
-    /// It runs this work from now on.
+    /// The thread runs this work from now on.
     Entered(&'a str),
     /// The suspension of this work has ended.
     Resumed(&'a str),
-    /// An allocation of this size would exceed the limit. It waits to be killed.
+    /// An allocation of this size would exceed the limit. The thread waits to be killed.
     Refused(u64),
-    /// It aborts the process, as after a stack overflow.
+    /// The thread aborts the process, as after a stack overflow.
     Aborted,
 }
 
@@ -37,7 +38,7 @@ impl<'a> Event<'a> {
         Some((u32::from_be_bytes(*header[1..].first_chunk()?), event))
     }
 
-    /// Returns whether there is a supervisor that got it.
+    /// Sends the event, and returns whether there is a supervisor that got it.
     pub fn send(self) -> bool {
         let Some(socket) = SUPERVISOR.get() else { return false };
         let (kind, bytes, work) = match self {
@@ -46,6 +47,7 @@ impl<'a> Event<'a> {
             Self::Refused(bytes) => (2, bytes, ""),
             Self::Aborted => (3, 0, ""),
         };
+
         let mut header = [kind; HEADER];
         header[1..5].copy_from_slice(&thread_id().to_be_bytes());
         header[5..].copy_from_slice(&bytes.to_be_bytes());
@@ -67,9 +69,11 @@ pub fn connect(socket: UnixDatagram) {
             libc::raise(signal);
         }
     }
+
     let _ = SUPERVISOR.set(socket);
     // SAFETY: the handler reads an initialized static and makes system calls.
     unsafe { libc::signal(libc::SIGABRT, aborted as *const () as libc::sighandler_t) };
+
     // Page faults are the evidence of a thread's memory, and a huge page would count as one.
     #[cfg(target_os = "linux")]
     // SAFETY: this option takes no pointer.
@@ -85,7 +89,7 @@ fn thread_id() -> u32 {
     unsafe { libc::syscall(libc::SYS_gettid) as u32 }
 }
 
-/// Without `/proc` the supervisor has no use for it.
+/// Returns no id, because without `/proc` the supervisor has no use for one.
 #[cfg(not(target_os = "linux"))]
 fn thread_id() -> u32 {
     0

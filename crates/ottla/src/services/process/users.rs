@@ -27,13 +27,14 @@ use crate::services::Context;
 const ACL_AGE_MAX: Duration = Duration::from_millis(2);
 /// Bounds the credentials that wait in the node's memory.
 const CONCURRENT_LOGINS: usize = 16;
-/// The denials of one request that are audited.
+/// The most denials of one request that are audited.
 const DENIALS_MAX: u32 = 100;
+/// The longest text of an audit event, in bytes.
 const TEXT_MAX: usize = 64 << 10;
 
 /// The users of the node in this process.
 pub trait UserHost: Users {
-    /// `None`: the node has no authorizer.
+    /// Returns the authorizer's policy, or `None` if the node has no authorizer.
     fn policy(&self) -> Option<&Policy>;
 
     /// The current ACLs.
@@ -50,11 +51,13 @@ pub trait UserHost: Users {
 #[derive(Serialize, Deserialize)]
 pub enum UserSource {
     None,
-    /// In a cluster that it reaches as a client.
+    /// The users are in a cluster that the service reaches as a client.
     Kafka,
+    /// The users are those of the parent process.
     Parent(Rules),
 }
 
+/// How the parent's node treats its users.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Rules {
     requires_login: bool,
@@ -77,6 +80,7 @@ impl UserSource {
     }
 }
 
+/// A [`Principal`] in a message: its kind and name.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct User(String, String);
 
@@ -92,7 +96,7 @@ impl From<User> for Principal {
     }
 }
 
-/// From the service. One with an id gets an [`Answer::Done`].
+/// A message from the service. A request with an id gets an [`Answer::Done`].
 #[derive(Serialize, Deserialize)]
 pub enum Request {
     /// Without a user, the secret is a token.
@@ -127,7 +131,7 @@ pub enum Request {
 /// The arguments of [`Acl::from_codes`].
 type AclCodes = ((i8, String, i8), (String, String, i8, i8));
 
-/// From the node.
+/// A message from the node.
 #[derive(Serialize, Deserialize)]
 pub enum Answer {
     Acls(Vec<AclCodes>),
@@ -142,10 +146,11 @@ pub enum Outcome {
     Unavailable(String),
 }
 
-/// The node's side.
+/// The node's side, which answers a service's requests.
 pub struct UserServer {
     host: Arc<dyn UserHost>,
     orders: mpsc::UnboundedSender<Order>,
+    /// The ACLs that the service has.
     sent: Option<AclIndex>,
 }
 
@@ -170,7 +175,7 @@ impl UserServer {
         self.sent = Some(acls);
     }
 
-    /// Does not wait for I/O, except to append to the audit log.
+    /// Handles a request. The only I/O that this waits for is an append to the audit log.
     pub async fn handle(&mut self, request: Request) {
         match request {
             Request::Authenticate { id, user, secret } => {
@@ -203,6 +208,7 @@ impl UserServer {
                 );
             }
             Request::RecordDenial { user, address, operation, kind, name } => {
+                // The node repeats the check, which writes the denial to its audit log.
                 if let Ok(caller) = self.host.authorize(&user.into(), address).await {
                     let _denied =
                         caller.check(Operation::from_code(operation), ResourceType::from_code(kind), &name);
@@ -215,7 +221,7 @@ impl UserServer {
     }
 }
 
-/// The service's side.
+/// The service's side, which sends its questions to the node.
 pub struct ParentUsers {
     shared: Arc<Shared>,
     next_id: AtomicU64,
@@ -263,9 +269,13 @@ impl ParentUsers {
         }
     }
 
-    async fn ask(&self, request: impl FnOnce(u64) -> Request) -> Result<Outcome> {
-        let (id, (sender, receiver)) = (self.next_id.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+    /// Sends a request with a new id, and waits for the node's answer.
+    async fn call(&self, request: impl FnOnce(u64) -> Request) -> Result<Outcome> {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let (sender, receiver) = oneshot::channel();
         self.waiting.lock().insert(id, sender);
+
+        // If the request cannot be sent, dropping the sender makes the receiver fail.
         if !self.shared.parent.send(&Report::Users(request(id))) {
             self.waiting.lock().remove(&id);
         }
@@ -285,8 +295,9 @@ impl Users for ParentUsers {
                 Credentials::Bearer(token) => (None, token),
                 _ => return Err(Error::Authentication("this kind of login is not supported".to_owned())),
             };
+
             let _permit = self.logins.acquire().await;
-            match self.ask(|id| Request::Authenticate { id, user, secret }).await? {
+            match self.call(|id| Request::Authenticate { id, user, secret }).await? {
                 Outcome::LoggedIn { user, expires } => {
                     let mut login = Login::new(user.into());
                     login.expires = expires.map(WallTime);
@@ -307,11 +318,13 @@ impl Users for ParentUsers {
                 .policy
                 .as_ref()
                 .is_some_and(|policy| !policy.super_users.contains(&subject.principal));
+
             if is_restricted && self.updated.lock().is_none_or(|at| at.elapsed() > ACL_AGE_MAX) {
                 let requested = Instant::now();
-                self.ask(|id| Request::UpdateAcls { id }).await?;
+                self.call(|id| Request::UpdateAcls { id }).await?;
                 *self.updated.lock() = Some(requested);
             }
+
             Ok(Caller::new(UserPermissions {
                 shared: self.shared.clone(),
                 user: principal.into(),
@@ -332,17 +345,18 @@ struct UserPermissions {
     shared: Arc<Shared>,
     user: User,
     address: IpAddr,
-    /// `None`: no ACLs apply.
+    /// The subject to check against the ACLs, or `None` if no ACLs apply.
     restricted: Option<Subject>,
     denials: AtomicU32,
 }
 
 impl Permissions for UserPermissions {
     fn allows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
-        self.restricted.as_ref().zip(self.shared.policy.as_ref()).is_none_or(|(subject, policy)| {
-            let acls = self.shared.acls.read();
-            policy.allows(acls.decide(subject, operation, kind, name))
-        })
+        let (Some(subject), Some(policy)) = (&self.restricted, &self.shared.policy) else {
+            return true;
+        };
+        let acls = self.shared.acls.read();
+        policy.allows(acls.decide(subject, operation, kind, name))
     }
 
     fn record_denial(&self, operation: Operation, kind: ResourceType, name: &str) {
@@ -365,7 +379,8 @@ impl Permissions for UserPermissions {
     }
 }
 
-/// An event is recorded even if a user has made its text longer than a message may be.
+/// Cuts a text to [`TEXT_MAX`], so that an event is recorded even if a user has made its text longer than a message
+/// may be.
 fn shortened(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_MAX)].to_owned()
 }
