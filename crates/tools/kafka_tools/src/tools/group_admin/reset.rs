@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use base::error_code::ErrorCode;
 use base::ids::Offset;
 use client::admin::{GroupState, GroupType};
-use client::{Admin, OffsetSpec, TopicPartition};
+use client::{Admin, TopicPartition};
+use operations::offset_targets::{self, Limit, OffsetTarget, Resolved, Targets};
 
 use super::export::csv;
 use super::offsets::{all_partitions, named};
@@ -234,133 +235,103 @@ impl Reset<'_> {
         Ok(())
     }
 
+    /// Computes the new offsets for the scenario.
     async fn offsets(&self, partitions: Vec<TopicPartition>, console: &mut Console) -> Result<Offsets> {
-        match self.scenario {
-            Scenario::Offset(offset) => {
-                let wanted = partitions.into_iter().map(|partition| (partition, offset)).collect();
-                self.within_range(wanted, console).await
-            }
-            Scenario::Earliest => self.listed(partitions, OffsetSpec::Earliest).await,
-            Scenario::Latest => self.listed(partitions, OffsetSpec::Latest).await,
-            Scenario::ShiftBy(records) => {
-                let committed = self.committed().await?;
-                let mut wanted = BTreeMap::new();
-                for partition in partitions {
-                    let Some(offset) = committed.get(&partition) else {
-                        return usage(format!(
-                            "Cannot shift offset for partition {partition} since there is no current committed offset"
-                        ));
-                    };
-                    wanted.insert(partition, offset.0.saturating_add(records));
-                }
-                self.within_range(wanted, console).await
-            }
+        let all = |target| partitions.iter().map(|partition| (partition.clone(), target)).collect();
+        let targets: Targets = match self.scenario {
+            Scenario::Offset(offset) => all(OffsetTarget::Offset(offset)),
+            Scenario::Earliest => all(OffsetTarget::Earliest),
+            Scenario::Latest => all(OffsetTarget::Latest),
+            Scenario::ShiftBy(records) => self.shifted(&partitions, records).await?,
             Scenario::Datetime(text) => {
                 let time = time::parse_datetime(text)
                     .map_err(|why| Failure::Error(format!("java.text.ParseException: {why}")))?;
-                self.at_time(partitions, time, console).await
+                all(OffsetTarget::Time(time))
             }
             Scenario::Duration(text) => {
                 let Some(age_ms) = time::parse_duration(text) else {
                     return failed("Text cannot be parsed to a Duration");
                 };
-                self.at_time(partitions, time::now_ms().saturating_sub(age_ms), console).await
+                all(OffsetTarget::Time(time::now_ms().saturating_sub(age_ms)))
             }
-            Scenario::FromFile(file) => {
-                let mut wanted = reset_offsets_file::read(file)?;
-                if let Some(row) = wanted.iter().find(|row| row.group.is_none() && !is_single(self.arguments))
-                {
-                    return failed(format!(
-                        "{file}, line {}: there are several groups, and it names none",
-                        row.line
-                    ));
-                }
-                wanted.retain(|row| row.group.as_deref().is_none_or(|group| group == self.group));
-                if wanted.is_empty() {
-                    console.line(format_args!("\nError: No reset plan for group {} found", self.group));
-                    return Ok(Offsets::new());
-                }
-                self.check_file(file, &wanted).await?;
-                let wanted = wanted.into_iter().map(|row| (row.partition, row.offset)).collect();
-                self.within_range(wanted, console).await
-            }
-            Scenario::Current => {
-                let mut committed = self.committed().await?;
-                committed.retain(|partition, _| partitions.contains(partition));
-                let others = partitions
-                    .iter()
-                    .filter(|partition| !committed.contains_key(partition))
-                    .cloned()
-                    .collect();
-                let ends = self.listed(others, OffsetSpec::Latest).await?;
-                committed.extend(ends);
-                Ok(ordered(committed))
-            }
-            Scenario::Missing => usage(
-                "Option '[reset-offsets]' requires one of the following scenarios: [[by-duration], [to-latest], \
+            Scenario::FromFile(file) => self.targets_in_file(file, console).await?,
+            Scenario::Current => return self.current(&partitions, console).await,
+            Scenario::Missing => {
+                return usage(
+                    "Option '[reset-offsets]' requires one of the following scenarios: [[by-duration], [to-latest], \
                  [to-current], [to-earliest], [to-offset], [shift-by], [from-file], [to-datetime]]",
-            ),
-        }
+                );
+            }
+        };
+        self.resolve(&targets, console).await
     }
 
-    /// Returns the offsets from ListOffsets.
-    async fn listed(&self, partitions: Vec<TopicPartition>, spec: OffsetSpec) -> Result<Offsets> {
-        let asked: Vec<_> = partitions.into_iter().map(|partition| (partition, spec)).collect();
-        let listed = self.admin.list_offsets(&asked).await.map_err(|error| execution_exception(&error))?;
-        let mut offsets = BTreeMap::new();
-        for (partition, one) in listed {
-            offsets.insert(partition, one.map_err(|error| execution_exception(&error))?.offset);
+    /// Returns the committed offsets, shifted by `records`. Each partition must have one.
+    async fn shifted(&self, partitions: &[TopicPartition], records: i64) -> Result<Targets> {
+        let committed = self.committed().await?;
+        let mut targets = Targets::new();
+        for partition in partitions {
+            let Some(offset) = committed.get(partition) else {
+                return usage(format!(
+                    "Cannot shift offset for partition {partition} since there is no current committed offset"
+                ));
+            };
+            targets.insert(partition.clone(), OffsetTarget::shifted(offset.0, records));
         }
+        Ok(targets)
+    }
+
+    /// Returns this group's offsets in a `--from-file` file. If there are none, prints an error.
+    async fn targets_in_file(&self, file: &str, console: &mut Console) -> Result<Targets> {
+        let mut wanted = reset_offsets_file::read(file)?;
+        if let Some(row) = wanted.iter().find(|row| row.group.is_none() && !is_single(self.arguments)) {
+            return failed(format!("{file}, line {}: there are several groups, and it names none", row.line));
+        }
+
+        wanted.retain(|row| row.group.as_deref().is_none_or(|group| group == self.group));
+        if wanted.is_empty() {
+            console.line(format_args!("\nError: No reset plan for group {} found", self.group));
+            return Ok(Targets::new());
+        }
+
+        self.check_file(file, &wanted).await?;
+        Ok(wanted.into_iter().map(|row| (row.partition, OffsetTarget::Offset(row.offset))).collect())
+    }
+
+    /// Returns the committed offsets as they are, and the log end offset of each partition without one.
+    async fn current(&self, partitions: &[TopicPartition], console: &mut Console) -> Result<Offsets> {
+        let mut offsets = self.committed().await?;
+        offsets.retain(|partition, _| partitions.contains(partition));
+
+        let uncommitted = partitions.iter().filter(|partition| !offsets.contains_key(partition));
+        let targets = uncommitted.map(|partition| (partition.clone(), OffsetTarget::Latest)).collect();
+        offsets.extend(self.resolve(&targets, console).await?);
         Ok(ordered(offsets))
     }
 
-    /// Returns the first offsets at or after a timestamp (ms since the epoch), or the end offset if there is
-    /// none.
-    async fn at_time(
-        &self,
-        partitions: Vec<TopicPartition>,
-        time: i64,
-        console: &mut Console,
-    ) -> Result<Offsets> {
-        let found = self.listed(partitions, OffsetSpec::Timestamp(time)).await?;
-        let (mut found, none): (Offsets, Offsets) =
-            found.into_iter().partition(|(_, offset)| *offset != Offset::NONE);
-        for (partition, _) in &none {
-            console.line(format_args!(
-                "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.",
-                partition.partition, partition.topic
-            ));
-        }
-        let none = none.into_iter().map(|(partition, _)| partition).collect();
-        found.extend(self.listed(none, OffsetSpec::Latest).await?);
-        Ok(ordered(found.into_iter().collect()))
-    }
+    /// Resolves the targets, and warns as Kafka's tool does where an end of the log takes the place of a target.
+    async fn resolve(&self, targets: &Targets, console: &mut Console) -> Result<Offsets> {
+        let resolved = offset_targets::resolve(self.admin, targets).await;
+        let resolved = resolved.map_err(|error| execution_exception(&error))?;
 
-    /// Clamps the requested offsets to each partition's start and end offsets.
-    async fn within_range(
-        &self,
-        wanted: BTreeMap<TopicPartition, i64>,
-        console: &mut Console,
-    ) -> Result<Offsets> {
-        let partitions: Vec<_> = wanted.keys().cloned().collect();
-        let starts: BTreeMap<_, _> =
-            self.listed(partitions.clone(), OffsetSpec::Earliest).await?.into_iter().collect();
-        let ends = self.listed(partitions, OffsetSpec::Latest).await?;
         let mut offsets = Offsets::new();
-        for (partition, end) in ends {
-            let (offset, start) = (Offset(wanted[&partition]), starts[&partition]);
-            let (nearest, what) = match offset {
-                offset if offset > end => (end, "higher than latest"),
-                offset if offset < start => (start, "lower than earliest"),
-                offset => (offset, ""),
-            };
-            if nearest != offset {
-                console.log(
-                    "WARN","org.apache.kafka.tools.OffsetsUtils", format_args!(
-                    "New offset ({offset}) is {what} offset for topic partition {partition}. Value will be set to {nearest}"
-                ));
+        for partition in partitions_in_hash_order(resolved.keys().cloned()) {
+            let Resolved { offset, limit } = resolved[&partition];
+            match (targets[&partition], limit) {
+                (OffsetTarget::Time(_), Some(_)) => console.line(format_args!(
+                    "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.",
+                    partition.partition, partition.topic
+                )),
+                (OffsetTarget::Offset(wanted), Some(limit)) if wanted != offset.0 => {
+                    let beyond = describe_limit(limit);
+                    let text = format!(
+                        "New offset ({wanted}) is {beyond} offset for topic partition {partition}. Value will be set to {offset}"
+                    );
+                    console.log("WARN", "org.apache.kafka.tools.OffsetsUtils", format_args!("{text}"));
+                }
+                _ => {}
             }
-            offsets.push((partition, nearest));
+            offsets.push((partition, offset));
         }
         Ok(offsets)
     }
@@ -382,6 +353,14 @@ impl Reset<'_> {
                 names.join(", ")
             )),
         }
+    }
+}
+
+/// Returns Kafka's words for an offset that lies beyond this end of the log.
+pub(crate) fn describe_limit(limit: Limit) -> &'static str {
+    match limit {
+        Limit::Start => "lower than earliest",
+        Limit::End => "higher than latest",
     }
 }
 
