@@ -1,5 +1,7 @@
-//! Reads user-supplied tables: workbooks, and the separator and header of CSV text. Errors are
-//! messages for the user.
+//! Reads user-supplied tables: workbooks, and the separator and header of CSV text. Errors are messages for the user.
+//!
+//! This file splits CSV text and finds the header row. `syntax` refuses ambiguous CSV, and [`workbook`] reads Excel
+//! files.
 
 mod syntax;
 pub mod workbook;
@@ -39,7 +41,8 @@ pub fn without_empty_end(mut cells: Vec<String>) -> Vec<String> {
     cells
 }
 
-/// Returns the index of the header. The rows above it are titles, which have one cell or at most a third of the table's.
+/// Returns the index of the header row. The rows above it are titles: rows shorter than the widest, with one filled
+/// cell or at most a third as many.
 pub fn header(rows: &[Row]) -> usize {
     let filled = |(_, cells): &Row| cells.iter().filter(|cell| !cell.trim().is_empty()).count();
     let widest = rows.iter().take(SAMPLE).map(filled).max().unwrap_or(0);
@@ -59,7 +62,10 @@ pub fn has_evident_titles(rows: &[Row], index: usize) -> bool {
     else {
         return true;
     };
+
     let spacing = below.first().map_or(1, |(next, _)| next - number);
-    number - title > spacing && !names.first().is_some_and(is_data)
-        || !names.iter().any(is_data) && below.iter().any(|(_, cells)| cells.iter().any(is_data))
+    let is_set_apart = number - title > spacing && !names.first().is_some_and(is_data);
+    let has_words_above_data =
+        || !names.iter().any(is_data) && below.iter().any(|(_, cells)| cells.iter().any(is_data));
+    is_set_apart || has_words_above_data()
 }

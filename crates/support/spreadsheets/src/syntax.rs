@@ -19,8 +19,8 @@ pub enum CsvError {
 impl fmt::Display for CsvError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::AmbiguousSeparator(one, other) => {
-                write!(f, "both {one:?} and {other:?} fit as the separator")
+            Self::AmbiguousSeparator(first, second) => {
+                write!(f, "both {first:?} and {second:?} fit as the separator")
             }
             Self::TextAfterQuote => {
                 f.write_str("a cell has text after its closing quote; a quote within a cell must be doubled")
@@ -36,9 +36,10 @@ impl std::error::Error for CsvError {}
 /// # Errors
 /// Another separator also splits every row alike, and is not just punctuation as in `Doe, Jane`.
 pub fn unambiguous_separator(text: &str) -> Result<u8, CsvError> {
-    // A sample may end within a row.
+    // A long text may be a sample that ends within a row, so its last line is dropped.
     let text = text.rsplit_once('\n').filter(|_| text.len() > 64 << 10).map_or(text, |(whole, _)| whole);
     let best = separator(text);
+
     let fits = |candidate: &u8| {
         let rows: Vec<_> = records(text, *candidate).take(SAMPLE_RECORDS).collect();
         let is_punctuation = rows.iter().all(|row| row.iter().skip(1).all(|cell| cell.starts_with(' ')));
@@ -49,6 +50,7 @@ pub fn unambiguous_separator(text: &str) -> Result<u8, CsvError> {
             && !splits_quoted_cells()
             && check_quotes(text, *candidate).is_ok()
     };
+
     match SEPARATORS.into_iter().filter(|other| *other != best).find(fits) {
         Some(other) => Err(CsvError::AmbiguousSeparator(best.into(), other.into())),
         None => Ok(best),
@@ -58,7 +60,7 @@ pub fn unambiguous_separator(text: &str) -> Result<u8, CsvError> {
 /// Checks that each quoted cell ends at its closing quote, apart from spaces.
 ///
 /// # Errors
-/// The number of the first line where one does not.
+/// The number of the first line in which a quoted cell continues after its closing quote.
 pub fn check_quotes(text: &str, separator: u8) -> Result<(), (usize, CsvError)> {
     enum State {
         Start,
@@ -66,6 +68,7 @@ pub fn check_quotes(text: &str, separator: u8) -> Result<(), (usize, CsvError)> 
         Quoted,
         Closed,
     }
+
     let (mut state, mut line) = (State::Start, 1);
     for byte in text.bytes() {
         line += usize::from(byte == b'\n');

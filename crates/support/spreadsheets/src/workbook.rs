@@ -10,7 +10,8 @@ use crate::{Row, without_empty_end};
 
 type Result<T> = std::result::Result<T, String>;
 
-/// The most cells of a sheet, with the empty ones between them. A small file can name a cell in a far column of each row.
+/// The most cells of a sheet, counting the empty cells before a row's last value. Without a limit, a small file that
+/// names a far column in each row would exhaust memory.
 const CELLS_MAX: usize = 50_000_000;
 const EXACT_INTEGER_MAX: f64 = (1_u64 << 53) as f64;
 const ZIP: &[u8] = b"PK\x03\x04";
@@ -59,6 +60,8 @@ pub fn rows(bytes: &[u8], sheet: Option<&str>) -> Result<Vec<Row>> {
     }
 }
 
+/// Reads the `wanted` sheet, or else the only visible sheet with data. `read` fills a grid from the sheet of a given
+/// name.
 fn choose(
     sheets: Vec<calamine::Sheet>,
     wanted: Option<&str>,
@@ -70,15 +73,19 @@ fn choose(
             |name| sheet.name.to_lowercase() == name.to_lowercase(),
         )
     };
+
     let mut filled = Vec::new();
     for sheet in sheets.iter().filter(is_candidate) {
         let mut grid = Grid::default();
         read(&sheet.name, &mut grid)?;
-        filled.extend(Some(grid).filter(|grid| !grid.rows.is_empty()));
+        if !grid.rows.is_empty() {
+            filled.push(grid);
+        }
         if filled.len() > 1 {
             break;
         }
     }
+
     let names = sheets.iter().map(|sheet| sheet.name.as_str()).collect::<Vec<_>>().join(", ");
     match (filled.pop(), filled.is_empty(), wanted) {
         (Some(grid), true, _) => Ok(grid.into_rows()),
@@ -102,7 +109,7 @@ impl Grid {
             Data::Error(error) => {
                 return Err(format!("row {}, column {} has the error {error}", row + 1, column + 1));
             }
-            // Other programs store identifiers of 16 digits.
+            // Whole numbers keep all their digits, because programs other than Excel store identifiers of 16 digits.
             Data::Float(number) if number.fract() == 0.0 && number.abs() <= EXACT_INTEGER_MAX => {
                 number.to_string()
             }
@@ -122,6 +129,7 @@ impl Grid {
         if text.trim().is_empty() {
             return Ok(());
         }
+
         let cells = self.rows.entry(row).or_default();
         self.cells += (column + 1).saturating_sub(cells.len());
         if self.cells > CELLS_MAX {
@@ -132,7 +140,7 @@ impl Grid {
         Ok(())
     }
 
-    /// Empty columns to the left of the table are dropped.
+    /// Returns the rows, numbered from 1, without the empty columns to the left of the table.
     fn into_rows(self) -> Vec<Row> {
         let margin = |cells: &Vec<String>| cells.iter().take_while(|cell| cell.is_empty()).count();
         let left = self.rows.values().map(margin).min().unwrap_or(0);
