@@ -27,14 +27,16 @@ use crate::error::{
 };
 use crate::{BaseUrl, Caller, Parameters, no_content, parse, reply};
 
+/// An instance that no request has used for this long is closed.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(300);
 const INSTANCES_MAX: usize = 1000;
 const RESPONSE_MAX: usize = 64 << 20;
-/// A consumer's first read also waits this long for it to join its group, which takes 3 s by default.
+/// How long a consumer's first read also waits for the consumer to join its group. Joining takes 3 s by default.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Name = (String, String);
-/// Empty once the instance is closed.
+/// The group and the name of an instance.
+type InstanceKey = (String, String);
+/// Holds an instance, and lets one request at a time use it. The content is `None` once the instance is closed.
 type Slot = Arc<tokio::sync::Mutex<Option<Instance>>>;
 
 struct Instance {
@@ -43,6 +45,7 @@ struct Instance {
     auto_commit: bool,
     timeout: Duration,
     topics: Vec<String>,
+    /// Whether the consumer has subscribed, and a read may still have to wait for its first assignment.
     is_joining: bool,
     used: Instant,
 }
@@ -64,10 +67,10 @@ impl Instance {
 
 /// The instances of one user, by group and name.
 #[derive(Default)]
-pub(crate) struct Instances(Mutex<HashMap<Name, Slot>>);
+pub(crate) struct Instances(Mutex<HashMap<InstanceKey, Slot>>);
 
 impl Instances {
-    fn all(&self) -> MutexGuard<'_, HashMap<Name, Slot>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<InstanceKey, Slot>> {
         self.0.lock()
     }
 
@@ -75,7 +78,8 @@ impl Instances {
         self.all().is_empty()
     }
 
-    /// Closes the instances that no request has used for so long.
+    /// Closes the instances that no request has used for `idle_max`. An instance that a request has locked is in use,
+    /// and stays.
     pub(crate) async fn close_idle(&self, idle_max: Duration) {
         let mut idle = Vec::new();
         self.all().retain(|_, slot| {
@@ -84,27 +88,30 @@ impl Instances {
                 slot.is_some()
             })
         });
+
         for instance in idle {
-            // Its client may never have received the last response, so nothing is committed.
+            // Nothing is committed, because the client may never have received the last response.
             let _ = instance.consumer.close().await;
         }
     }
 }
 
 /// The instance that a path names, locked for one request.
-pub(crate) struct Locked {
+pub(crate) struct LockedInstance {
     user: Arc<User>,
-    name: Name,
+    name: InstanceKey,
     slot: OwnedMutexGuard<Option<Instance>>,
 }
 
-impl FromRequestParts<Arc<Users>> for Locked {
+impl FromRequestParts<Arc<Users>> for LockedInstance {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, users: &Arc<Users>) -> Result<Self> {
         let Caller(user) = Caller::from_request_parts(parts, users).await?;
-        let Path(name) =
-            Path::<Name>::from_request_parts(parts, users).await.map_err(|error| Error::new(400, error))?;
+        let Path(name) = Path::<InstanceKey>::from_request_parts(parts, users)
+            .await
+            .map_err(|error| Error::new(400, error))?;
+
         let missing = || Error::new(INSTANCE_NOT_FOUND, "Consumer instance not found.");
         let slot = user.instances.all().get(&name).cloned().ok_or_else(missing)?;
         let mut slot = slot.lock_owned().await;
@@ -113,7 +120,7 @@ impl FromRequestParts<Arc<Users>> for Locked {
     }
 }
 
-impl Locked {
+impl LockedInstance {
     fn instance(&mut self) -> &mut Instance {
         self.slot.as_mut().expect("it was open when it was locked")
     }
@@ -171,12 +178,16 @@ pub(crate) async fn create(
     let invalid = |message: String| {
         Error::new(INVALID_CONSUMER_CONFIG, format!("Invalid consumer configuration: {message}"))
     };
+
     let mut options = user.session.target().kafka().consumer().map(|options| {
         options.group_id(&group).auto_commit(false).isolation_level(IsolationLevel::ReadCommitted)
     });
     options.max_poll_records = 5000;
-    let (mut name, mut format, mut auto_commit, mut timeout) =
-        (None, Format::Binary, true, Duration::from_secs(1));
+
+    let mut name = None;
+    let mut format = Format::Binary;
+    let mut auto_commit = true;
+    let mut timeout = Duration::from_secs(1);
     for (setting, value) in
         parse::<serde_json::Map<String, Json>>(&body)?.into_iter().filter(|(_, value)| !value.is_null())
     {
@@ -195,6 +206,7 @@ pub(crate) async fn create(
             _ => return Err(invalid(format!("{setting} is not a setting"))),
         }
     }
+
     let name = name.unwrap_or_else(|| format!("rest-consumer-{}", security::random_text()));
     let instance = Instance {
         consumer: options.build().await?,
@@ -205,7 +217,9 @@ pub(crate) async fn create(
         is_joining: false,
         used: Instant::now(),
     };
-    let (mut all, key) = (user.instances.all(), (group.clone(), name.clone()));
+
+    let mut all = user.instances.all();
+    let key = (group.clone(), name.clone());
     if all.contains_key(&key) {
         return Err(Error::new(
             INSTANCE_EXISTS,
@@ -220,20 +234,21 @@ pub(crate) async fn create(
             ),
         ));
     }
+
     all.insert(key, Arc::new(Some(instance).into()));
-    Ok(reply(
-        json!({"instance_id": name, "base_uri": format!("{base}/consumers/{}/instances/{}", encode_segment(&group), encode_segment(&name))}),
-    ))
+    let base_uri = format!("{base}/consumers/{}/instances/{}", encode_segment(&group), encode_segment(&name));
+    Ok(reply(json!({"instance_id": name, "base_uri": base_uri})))
 }
 
-pub(crate) async fn delete(mut locked: Locked) -> Result<Response> {
+pub(crate) async fn delete(mut locked: LockedInstance) -> Result<Response> {
     locked.user.instances.all().remove(&locked.name);
     locked.slot.take().expect("it was open when it was locked").close().await?;
     no_content()
 }
 
-pub(crate) async fn subscribe(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
-    let (Subscription { topics, topic_pattern }, instance) = (parse(&body)?, locked.instance());
+pub(crate) async fn subscribe(mut locked: LockedInstance, Parameters(body): Parameters) -> Result<Response> {
+    let Subscription { topics, topic_pattern } = parse(&body)?;
+    let instance = locked.instance();
     instance.commit_automatically().await?;
     match (&topics, topic_pattern) {
         (Some(topics), None) => {
@@ -242,11 +257,12 @@ pub(crate) async fn subscribe(mut locked: Locked, Parameters(body): Parameters) 
         (None, Some(pattern)) => instance.consumer.subscribe_pattern(&pattern).map_err(illegal_state)?,
         _ => return Err(Error::new(422, "Give either topics or topic_pattern.")),
     }
-    (instance.topics, instance.is_joining) = (topics.unwrap_or_default(), true);
+    instance.topics = topics.unwrap_or_default();
+    instance.is_joining = true;
     no_content()
 }
 
-pub(crate) async fn subscription(mut locked: Locked) -> Response {
+pub(crate) async fn subscription(mut locked: LockedInstance) -> Response {
     let instance = locked.instance();
     let assigned = instance.consumer.assignment().into_iter().map(|partition| partition.topic.to_string());
     reply(
@@ -254,33 +270,35 @@ pub(crate) async fn subscription(mut locked: Locked) -> Response {
     )
 }
 
-pub(crate) async fn unsubscribe(mut locked: Locked) -> Result<Response> {
+pub(crate) async fn unsubscribe(mut locked: LockedInstance) -> Result<Response> {
     let instance = locked.instance();
     instance.commit_automatically().await?;
     instance.consumer.unsubscribe().await?;
-    (instance.topics, instance.is_joining) = (Vec::new(), false);
+    instance.topics = Vec::new();
+    instance.is_joining = false;
     no_content()
 }
 
-pub(crate) async fn assign(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
+pub(crate) async fn assign(mut locked: LockedInstance, Parameters(body): Parameters) -> Result<Response> {
     let (partitions, instance) = (partitions(&body)?, locked.instance());
     instance.commit_automatically().await?;
     instance.consumer.assign(partitions).map_err(illegal_state)?;
     no_content()
 }
 
-pub(crate) async fn assignments(mut locked: Locked) -> Response {
+pub(crate) async fn assignments(mut locked: LockedInstance) -> Response {
     let partitions = locked
         .instance()
         .consumer
         .assignment()
         .into_iter()
-        .map(|one| json!({"topic": &*one.topic, "partition": one.partition.0}));
+        .map(|partition| json!({"topic": &*partition.topic, "partition": partition.partition.0}));
     reply(json!({"partitions": partitions.collect::<Json>()}))
 }
 
-/// The offsets in a request are those of the last records that were processed, so one more is committed.
-pub(crate) async fn commit(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
+/// Commits offsets. A request names the last processed offset of each partition, while Kafka stores the next offset to
+/// read, so 1 is added.
+pub(crate) async fn commit(mut locked: LockedInstance, Parameters(body): Parameters) -> Result<Response> {
     let consumer = &locked.instance().consumer;
     let next = |position: &Position| {
         let mut next = OffsetAndMetadata::new(Offset(position.offset()?.saturating_add(1)));
@@ -296,17 +314,17 @@ pub(crate) async fn commit(mut locked: Locked, Parameters(body): Parameters) -> 
     Ok(reply("[]"))
 }
 
-pub(crate) async fn committed(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
+pub(crate) async fn committed(mut locked: LockedInstance, Parameters(body): Parameters) -> Result<Response> {
     let partitions = partitions(&body)?;
     let committed = locked.instance().consumer.committed(&partitions).await?;
-    let offsets = partitions.iter().filter_map(|one| {
-        let next = committed.get(one)?.as_ref()?;
-        Some(json!({"topic": &*one.topic, "partition": one.partition.0, "offset": next.offset.0, "metadata": next.metadata}))
+    let offsets = partitions.iter().filter_map(|partition| {
+        let next = committed.get(partition)?.as_ref()?;
+        Some(json!({"topic": &*partition.topic, "partition": partition.partition.0, "offset": next.offset.0, "metadata": next.metadata}))
     });
     Ok(reply(json!({"offsets": offsets.collect::<Json>()})))
 }
 
-pub(crate) async fn seek(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
+pub(crate) async fn seek(mut locked: LockedInstance, Parameters(body): Parameters) -> Result<Response> {
     for position in parse::<Offsets>(&body)?.offsets.unwrap_or_default() {
         locked
             .instance()
@@ -317,34 +335,31 @@ pub(crate) async fn seek(mut locked: Locked, Parameters(body): Parameters) -> Re
     no_content()
 }
 
-pub(crate) async fn seek_to_beginning(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
+pub(crate) async fn seek_to_beginning(
+    mut locked: LockedInstance,
+    Parameters(body): Parameters,
+) -> Result<Response> {
     locked.instance().consumer.seek_to_beginning(&partitions(&body)?).map_err(illegal_state)?;
     no_content()
 }
 
-pub(crate) async fn seek_to_end(mut locked: Locked, Parameters(body): Parameters) -> Result<Response> {
+pub(crate) async fn seek_to_end(
+    mut locked: LockedInstance,
+    Parameters(body): Parameters,
+) -> Result<Response> {
     locked.instance().consumer.seek_to_end(&partitions(&body)?).map_err(illegal_state)?;
     no_content()
 }
 
+/// Polls the consumer, and responds with as many records as fit. The other polled records are read again by the next
+/// request.
 pub(crate) async fn records(
-    mut locked: Locked,
+    mut locked: LockedInstance,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let parameter = |name: &str| {
-        let value = query
-            .iter()
-            .flat_map(|query| query.split('&'))
-            .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-        value
-            .map(|value| {
-                value.parse::<i64>().map_err(|_| Error::new(400, format!("{name} must be a number.")))
-            })
-            .transpose()
-            .map(|value| value.and_then(|value| u64::try_from(value).ok()))
-    };
-    let (user, instance) = (locked.user.clone(), locked.instance());
+    let user = locked.user.clone();
+    let instance = locked.instance();
     let accepted: Vec<_> = headers
         .get_all(header::ACCEPT)
         .iter()
@@ -358,10 +373,10 @@ pub(crate) async fn records(
             "The requested embedded data format does not match the consumer's.",
         ));
     }
-    let (timeout, max_bytes) = (
-        parameter("timeout")?.map(Duration::from_millis),
-        parameter("max_bytes")?.map_or(RESPONSE_MAX, |bytes| RESPONSE_MAX.min(bytes as usize)),
-    );
+
+    let timeout = query_number(query.as_deref(), "timeout")?.map(Duration::from_millis);
+    let max_bytes = query_number(query.as_deref(), "max_bytes")?
+        .map_or(RESPONSE_MAX, |bytes| RESPONSE_MAX.min(bytes as usize));
     if !instance.is_joining
         && instance.topics.is_empty()
         && instance.consumer.assignment().is_empty()
@@ -374,6 +389,9 @@ pub(crate) async fn records(
     }
     // A new read shows that the client has the previous response. If a rebalance refuses the commit, records are read again.
     let _ = instance.commit_automatically().await;
+
+    // A first read without an explicit timeout waits for the assignment, so that it does not come back empty only
+    // because of the join.
     let (mut polled, started) = (Vec::new(), Instant::now());
     while instance.is_joining
         && timeout.is_none()
@@ -388,13 +406,15 @@ pub(crate) async fn records(
         polled = instance.consumer.poll(timeout.unwrap_or(instance.timeout).min(IDLE_MAX)).await?;
     }
     instance.used = Instant::now();
+
+    // The first record is included even if it exceeds `max_bytes`, so that the consumer always advances.
     let (mut texts, mut size, mut failure) = (Vec::new(), 0, None);
     for record in &polled {
         size += [&record.key, &record.value].into_iter().flatten().map(Bytes::len).sum::<usize>();
         if size > max_bytes && !texts.is_empty() {
             break;
         }
-        match text(&user, instance.format, record) {
+        match record_json(&user, instance.format, record) {
             Ok(text) => texts.push(text),
             Err(reason) => {
                 failure = Some(format!(
@@ -405,13 +425,16 @@ pub(crate) async fn records(
             }
         }
     }
-    // In reverse, so that each partition ends at its first record that is not in the response.
+
+    // Rewind to the records that were left out. Going in reverse leaves each partition at the first of them.
     for record in polled[texts.len()..].iter().rev() {
         instance.consumer.seek(
             &TopicPartition { topic: record.topic.clone(), partition: record.partition },
             record.offset,
         )?;
     }
+
+    // A record that cannot be decoded is reported only once the records before it have been delivered.
     match failure.filter(|_| texts.is_empty()) {
         Some(message) => Err(Error::new(KAFKA_ERROR, message)),
         None => {
@@ -421,7 +444,17 @@ pub(crate) async fn records(
     }
 }
 
-fn text(user: &User, format: Format, record: &ConsumerRecord) -> Result<String, String> {
+/// Reads a numeric query parameter. A negative number counts as absent.
+fn query_number(query: Option<&str>, name: &str) -> Result<Option<u64>> {
+    let mut pairs = query.into_iter().flat_map(|query| query.split('&'));
+    let Some(value) = pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')) else {
+        return Ok(None);
+    };
+    let number = value.parse::<i64>().map_err(|_| Error::new(400, format!("{name} must be a number.")))?;
+    Ok(u64::try_from(number).ok())
+}
+
+fn record_json(user: &User, format: Format, record: &ConsumerRecord) -> Result<String, String> {
     let key = format.decode(&user.session, record, Part::Key)?;
     let value = format.decode(&user.session, record, Part::Value)?;
     Ok(format!(

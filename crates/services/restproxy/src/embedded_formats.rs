@@ -24,7 +24,7 @@ pub(crate) enum Format {
     Registered(Kind),
 }
 
-/// No registry stores a larger schema.
+/// The largest schema that a request may register, in bytes. No registry stores a larger schema.
 const SCHEMA_MAX: usize = 2 << 20;
 
 const NAMES: [(&str, Format); 6] = [
@@ -55,7 +55,8 @@ impl Format {
         format!("application/vnd.kafka.{}.v2+json", self.name())
     }
 
-    /// A format of the registry needs `schema`.
+    /// Converts a key or value of a request to the bytes of a record. For [`Format::Registered`], `schema` must be
+    /// given.
     pub(crate) fn encode(self, schema: Option<&RegisteredSchema>, data: &RawValue) -> Result<Bytes> {
         let string = || {
             serde_json::from_str::<String>(data.get())
@@ -78,7 +79,7 @@ impl Format {
         }
     }
 
-    /// Returns JSON text.
+    /// Converts the key or value of a record to the JSON text that a response embeds.
     pub(crate) fn decode(
         self,
         session: &Session,
@@ -98,6 +99,8 @@ impl Format {
                     .map_err(|error| error.to_string())?
             }
         };
+
+        // The text goes into the response unescaped, so it must be valid JSON.
         serde_json::from_str::<&RawValue>(&text).map_err(|error| format!("invalid JSON: {error}"))?;
         Ok(text)
     }
@@ -127,10 +130,12 @@ pub(crate) fn resolve(
         ),
         (None, None) => SchemaChoice::Latest,
     };
+
     let schema = session.registry()?.resolve(subject, &choice).map_err(|error| match error {
         formats::Error::Unavailable(_) => Error::new(KAFKA_RETRIABLE_ERROR, error),
         _ => Error::new(INVALID_SCHEMA, format!("Invalid schema: {error}")),
     })?;
+
     if kind.is_some_and(|kind| kind != schema.definition.kind) {
         return Err(Error::new(
             INVALID_SCHEMA,

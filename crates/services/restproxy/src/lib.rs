@@ -1,6 +1,10 @@
 //! Produce and consume over HTTP: version 2 of Confluent REST Proxy's API, and the record endpoints of version 3.
 //!
 //! Invariant: a record is reported as written only after the cluster has acknowledged it with `acks=all`.
+//!
+//! Start with [`router`], which lists every endpoint. `authentication` finds the Kafka clients of a request's user.
+//! `produce_v2` (with `record_list`) and `produce_v3` write records, `consumer_instances` reads them, and `metadata`
+//! describes topics. `embedded_formats` converts keys and values, and `error` has the API's error codes.
 
 mod authentication;
 mod consumer_instances;
@@ -29,9 +33,9 @@ use crate::authentication::{User, Users};
 use crate::error::{Error, Result};
 
 const V2_JSON: &str = "application/vnd.kafka.v2+json";
-/// The limit of a request with records.
+/// The largest body of a produce request, in bytes.
 const REQUEST_MAX: usize = 64 << 20;
-/// The limit of any other request.
+/// The largest body of any other request, in bytes.
 const PARAMETERS_MAX: usize = 16 << 20;
 
 /// The configuration of a proxy.
@@ -69,6 +73,7 @@ pub fn router(options: Options) -> Router {
         .route("/positions", post(consumer_instances::seek))
         .route("/positions/beginning", post(consumer_instances::seek_to_beginning))
         .route("/positions/end", post(consumer_instances::seek_to_end));
+
     let routes = Router::new()
         .route("/", get(async |_: Caller| reply("{}")))
         .route("/brokers", get(metadata::brokers))
@@ -89,6 +94,7 @@ pub fn router(options: Options) -> Router {
         .fallback(not_found)
         .layer(from_fn_with_state(users.clone(), end_with_login))
         .with_state(users);
+
     ignore_trailing_slash(routes)
 }
 
@@ -102,7 +108,8 @@ async fn not_found(request: Request) -> Error {
     Error::new(404, message)
 }
 
-/// A body can take long to arrive, and a poll can wait for minutes.
+/// Middleware that aborts a running request once Kafka refuses its credentials. One check at the start is not enough,
+/// because a body can take long to arrive, and a poll can wait for minutes.
 async fn end_with_login(State(users): State<Arc<Users>>, request: Request, next: Next) -> Response {
     let headers = request.headers().clone();
     tokio::select! {
@@ -158,7 +165,7 @@ fn no_content() -> Result<Response> {
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// Parses a body. An empty one is an empty object.
+/// Parses a JSON body, which may begin with a byte order mark. An empty body counts as `{}`.
 fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T> {
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii();
     serde_json::from_slice(if body.is_empty() { b"{}" } else { body }).map_err(Into::into)

@@ -23,15 +23,17 @@ use crate::{Caller, REQUEST_MAX, V2_JSON, parse};
 
 /// How long a topic that the broker creates automatically may take to appear.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a client may take to read each chunk of a streamed response.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const RECORDS_MAX: usize = 5_000_000;
-/// The memory of a record and its outcome, apart from its key and value.
+/// The bytes of memory that a record and its outcome take, apart from the key and value.
 const RECORD_BYTES: usize = 28;
-/// The most records whose acknowledgement is not awaited.
+/// The most records of a request that may be sent and not yet acknowledged.
 const IN_FLIGHT_MAX: usize = 20_000;
-/// A response with more offsets than this is streamed in parts of this size.
+/// A response with more offsets than this is streamed in chunks of this many offsets.
 const OFFSETS_PER_CHUNK: usize = 1000;
-/// Further different errors of a request are reported as the last of these.
+/// The most distinct errors kept for one request. A record with yet another error is reported with the last error that
+/// was kept.
 const ERRORS_MAX: usize = 1000;
 
 #[derive(Deserialize)]
@@ -73,23 +75,33 @@ async fn produce(
     let body = RequestBody::read(body, REQUEST_MAX).await?;
     let media_type =
         headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let format = Format::of_media_type(media_type).or(media_type.starts_with(V2_JSON).then_some(Format::Binary)).ok_or_else(|| {
-        Error::new(415, "Set Content-Type to application/vnd.kafka.FORMAT.v2+json, where FORMAT is json, binary, avro, protobuf or jsonschema.")
-    })?;
+    let default_format = media_type.starts_with(V2_JSON).then_some(Format::Binary);
+    let Some(format) = Format::of_media_type(media_type).or(default_format) else {
+        return Err(Error::new(
+            415,
+            "Set Content-Type to application/vnd.kafka.FORMAT.v2+json, where FORMAT is json, binary, avro, protobuf or jsonschema.",
+        ));
+    };
     let request: Request<'_> = parse(&body)?;
+
+    // The first pass over the records only finds out which schemas and partitions they need, and how much memory.
     let (mut count, mut has_keys, mut has_values) = (0, false, false);
-    let mut highest = partition.map(|index| index as u32);
+    let mut highest_partition = partition.map(|index| index as u32);
     record_list::for_each(request.records, |entry| {
         count += 1;
-        (has_keys, has_values) = (has_keys || entry.key.is_some(), has_values || entry.value.is_some());
-        highest = highest.max(entry.partition.map(|index| index as u32));
-        let too_many = || Error::new(413, format!("The request has more than {RECORDS_MAX} records."));
-        (count <= RECORDS_MAX).then_some(()).ok_or_else(too_many)
+        has_keys |= entry.key.is_some();
+        has_values |= entry.value.is_some();
+        highest_partition = highest_partition.max(entry.partition.map(|index| index as u32));
+        if count > RECORDS_MAX {
+            return Err(Error::new(413, format!("The request has more than {RECORDS_MAX} records.")));
+        }
+        Ok(())
     })?;
     if count == 0 {
         return Err(Error::new(422, "records must not be empty"));
     }
-    check_topic(user, topic, highest).await?;
+    check_topic(user, topic, highest_partition).await?;
+
     let schema =
         |part: &str, is_used: bool, id: Option<i32>, text: &Option<String>, missing: u32| match format {
             Format::Registered(kind) if id.is_some() || text.is_some() => {
@@ -104,7 +116,9 @@ async fn produce(
     let key_schema = schema("key", has_keys, request.key_schema_id, &request.key_schema, KEY_SCHEMA_MISSING)?;
     let value_schema =
         schema("value", has_values, request.value_schema_id, &request.value_schema, VALUE_SCHEMA_MISSING)?;
-    // The producer has a copy of the records in flight.
+
+    // The second pass converts all records before any is sent, so that a failed conversion writes nothing.
+    // The body's size is reserved twice, because the producer keeps a copy of the records in flight.
     let mut reservation = Reservation::for_decoding(2 * body.len() + count * RECORD_BYTES).await?;
     let mut records = RecordList::new(count, 2 * REQUEST_MAX);
     record_list::for_each(request.records, |entry| {
@@ -114,6 +128,7 @@ async fn produce(
     })?;
     drop(request);
     drop(body);
+
     let outcomes = Outcomes::of(user, records.into_records(topic)).await;
     reservation.shrink_to(count * size_of::<Outcome>());
     let [key_id, value_id] = [key_schema, value_schema].map(|schema| json!(schema.map(|schema| schema.id)));
@@ -125,21 +140,25 @@ enum Outcome {
         partition: i32,
         offset: i64,
     },
-    /// With the index of its error.
+    /// The record was not written. The number is the index of its error in [`Outcomes::errors`].
     Failed(usize),
 }
 
 /// What became of each record of a request.
 struct Outcomes {
-    each: Vec<Outcome>,
+    per_record: Vec<Outcome>,
     errors: Vec<Error>,
     status: StatusCode,
 }
 
 impl Outcomes {
+    /// Sends the records, and waits for the outcome of each.
     async fn of(user: &User, records: impl ExactSizeIterator<Item = Record>) -> Self {
-        let mut outcomes =
-            Self { each: Vec::with_capacity(records.len()), errors: Vec::new(), status: StatusCode::OK };
+        let mut outcomes = Self {
+            per_record: Vec::with_capacity(records.len()),
+            errors: Vec::new(),
+            status: StatusCode::OK,
+        };
         let mut in_flight = VecDeque::new();
         for record in records {
             if in_flight.len() == IN_FLIGHT_MAX {
@@ -157,17 +176,27 @@ impl Outcomes {
         let outcome = match async { Ok::<_, Error>(sent?.await?) }.await {
             Ok(at) => Outcome::Written { partition: at.partition.partition.0, offset: at.offset.0 },
             Err(error) => {
-                self.status = if error.status().is_client_error() { error.status() } else { self.status };
-                Outcome::Failed(self.errors.iter().rposition(|known| *known == error).unwrap_or_else(|| {
-                    self.errors.extend((self.errors.len() < ERRORS_MAX).then_some(error));
-                    self.errors.len() - 1
-                }))
+                if error.status().is_client_error() {
+                    self.status = error.status();
+                }
+                Outcome::Failed(self.error_index(error))
             }
         };
-        self.each.push(outcome);
+        self.per_record.push(outcome);
     }
 
-    /// The entries of `offsets` from this index on, as far as one chunk goes.
+    /// Returns the index of an error in `errors`, and adds the error if it is new and there is room.
+    fn error_index(&mut self, error: Error) -> usize {
+        if let Some(index) = self.errors.iter().rposition(|known| *known == error) {
+            return index;
+        }
+        if self.errors.len() < ERRORS_MAX {
+            self.errors.push(error);
+        }
+        self.errors.len() - 1
+    }
+
+    /// Formats one chunk of the response's `offsets` array, beginning with the record at index `first`.
     fn chunk(&self, first: usize) -> String {
         let entry = |outcome: &Outcome| match outcome {
             Outcome::Written { partition, offset } => {
@@ -178,18 +207,19 @@ impl Outcomes {
                 json!({"partition": null, "offset": null, "error_code": code, "error": message}).to_string()
             }
         };
-        let entries: Vec<_> = self.each[first..].iter().take(OFFSETS_PER_CHUNK).map(entry).collect();
+        let entries: Vec<_> = self.per_record[first..].iter().take(OFFSETS_PER_CHUNK).map(entry).collect();
         format!("{}{}", if first == 0 { r#"{"offsets":["# } else { "," }, entries.join(","))
     }
 
-    /// `end` closes the list of offsets and the response.
+    /// Builds the response, which is streamed if it is long. `end` is the JSON text that follows the last offset.
     fn respond(self, end: String, reservation: Reservation) -> Response {
         let (status, headers) = (self.status, [(header::CONTENT_TYPE, V2_JSON)]);
-        if self.each.len() <= OFFSETS_PER_CHUNK {
+        if self.per_record.len() <= OFFSETS_PER_CHUNK {
             return (status, headers, self.chunk(0) + &end).into_response();
         }
+
         let body = service_runtime::streamed::body(async move |out| {
-            for first in (0..self.each.len()).step_by(OFFSETS_PER_CHUNK) {
+            for first in (0..self.per_record.len()).step_by(OFFSETS_PER_CHUNK) {
                 // A client that stops reading must not keep the reservation.
                 if tokio::time::timeout(READ_TIMEOUT, out.write(self.chunk(first))).await.is_err() {
                     drop((self, reservation));
@@ -218,6 +248,8 @@ pub(crate) async fn check_topic(user: &User, topic: &str, partition: Option<u32>
     {
         return Ok(());
     }
+
+    // The producer's metadata may be stale, so the cluster is asked before the request is refused.
     match offset_snapshot::layout_of(user.session.admin().await?, topic).await {
         Ok(found) if has_partition(found.partitions.len()) => Ok(cluster.refresh().await?),
         Ok(_) => Err(no_partition()),

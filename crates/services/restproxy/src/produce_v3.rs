@@ -24,14 +24,14 @@ use crate::produce_v2::{check_topic, send};
 use crate::{BaseUrl, Caller, REQUEST_MAX, parse};
 
 const ENTRIES_MAX: usize = 10_000;
-/// The records in this much of a stream are in flight together.
+/// A request stream is processed in chunks of this many bytes. The records of one chunk are in flight together.
 const CHUNK_MAX: usize = 128 << 10;
 const JSON: [(header::HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/json")];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Request {
-    /// Only the entries of a batch have one.
+    /// Identifies an entry of a batch in the response. Requests in a stream have no id.
     id: Option<String>,
     partition_id: Option<i32>,
     #[serde(default)]
@@ -64,6 +64,7 @@ struct Batch<T> {
     entries: Vec<T>,
 }
 
+/// Returns the cluster's id, or 404 if it differs from the `expected` id of the request's path.
 async fn cluster_id(user: &User, expected: Option<&str>) -> Result<String> {
     let id = user.session.admin().await?.cluster().metadata().cluster_id.clone().unwrap_or_default();
     match expected.filter(|expected| *expected != id) {
@@ -110,7 +111,8 @@ pub(crate) async fn records(
     Ok((JSON, body).into_response())
 }
 
-/// Returns why the stream cannot continue.
+/// Produces each object of the request stream and writes its response. A failed record does not end the stream; a
+/// returned error does.
 async fn produce_stream(
     user: &Arc<User>,
     (cluster, topic): (&str, &str),
@@ -126,19 +128,27 @@ async fn produce_stream(
                 let send = async {
                     let _decoded = Reservation::for_json(&object).await?;
                     let request = parse(&object).map_err(|error| Error::new(400, error.message))?;
-                    start(user, cluster, topic, request).await
+                    start_send(user, cluster, topic, request).await
                 };
                 sent.push(send.await);
             }
+
             if !sent.is_empty() {
                 (upload, is_empty) = (Upload::default(), false);
             }
-            for one in sent {
-                out.write(format!("{}\r\n", finish(one).await.unwrap_or_else(|error| error.to_json()))).await;
+            for pending in sent {
+                out.write(format!(
+                    "{}\r\n",
+                    finish_send(pending).await.unwrap_or_else(|error| error.to_json())
+                ))
+                .await;
             }
+
+            // The objects before a syntax error have been answered by now.
             error.map_or(Ok(()), |message| Err(Error::new(400, message)))?;
         }
     }
+
     if is_empty || !splitter.object.is_empty() {
         return Err(Error::new(400, "The request is empty or ends inside an object."));
     }
@@ -160,12 +170,13 @@ pub(crate) async fn batch(
     if ids.is_empty() || ids.iter().collect::<std::collections::BTreeSet<_>>().len() != entries.len() {
         return Err(Error::new(400, "A batch needs entries, each with an id of its own."));
     }
+
     let (mut sent, mut successes, mut failures) = (Vec::new(), Vec::new(), Vec::new());
     for entry in entries {
-        sent.push(start(&user, &cluster, &topic, entry).await);
+        sent.push(start_send(&user, &cluster, &topic, entry).await);
     }
-    for (id, one) in ids.into_iter().zip(sent) {
-        let (list, mut result) = match finish(one).await {
+    for (id, pending) in ids.into_iter().zip(sent) {
+        let (list, mut result) = match finish_send(pending).await {
             Ok(result) => (&mut successes, result),
             Err(error) => (&mut failures, error.to_json()),
         };
@@ -177,7 +188,12 @@ pub(crate) async fn batch(
 }
 
 /// Sends a record. Returns its delivery and the part of the response that is known already.
-async fn start(user: &Arc<User>, cluster: &str, topic: &str, request: Request) -> Result<(Delivery, Json)> {
+async fn start_send(
+    user: &Arc<User>,
+    cluster: &str,
+    topic: &str,
+    request: Request,
+) -> Result<(Delivery, Json)> {
     check_topic(user, topic, request.partition_id.map(|index| index as u32)).await?;
     let (mut record, mut response) =
         (Record::new(topic), json!({"error_code": 200, "cluster_id": cluster, "topic_name": topic}));
@@ -188,6 +204,7 @@ async fn start(user: &Arc<User>, cluster: &str, topic: &str, request: Request) -
             (*bytes, response[part]) = encode(user, format!("{topic}-{part}"), data).await?;
         }
     }
+
     for Header { name, value } in request.headers {
         let value = value
             .map(|value| BASE64.decode(value))
@@ -204,14 +221,17 @@ async fn start(user: &Arc<User>, cluster: &str, topic: &str, request: Request) -
     Ok((send(user, record).await?, response))
 }
 
-async fn finish(sent: Result<(Delivery, Json)>) -> Result<Json> {
+/// Waits for a record's acknowledgement, and completes its response.
+async fn finish_send(sent: Result<(Delivery, Json)>) -> Result<Json> {
     let (delivery, mut response) = sent?;
     let at = delivery.await?;
-    (response["partition_id"], response["offset"]) = (at.partition.partition.0.into(), at.offset.0.into());
+    response["partition_id"] = at.partition.partition.0.into();
+    response["offset"] = at.offset.0.into();
     response["timestamp"] = operations::time::format(at.timestamp).into();
     Ok(response)
 }
 
+/// Encodes a key or value. Returns its bytes and its description for the response.
 async fn encode(user: &User, default_subject: String, data: Data) -> Result<(Option<Bytes>, Json)> {
     let invalid = |message: String| Error::new(400, message);
     let named = data
@@ -223,6 +243,7 @@ async fn encode(user: &User, default_subject: String, data: Data) -> Result<(Opt
             "The subject name strategy {strategy} is not supported. Name the subject."
         )));
     }
+
     let (subject, mut id) = (data.subject.unwrap_or(default_subject), data.schema_id);
     if let Some(version) = data.schema_version {
         let found = operations::schemas::get(&user.session, &subject, Some(version))
@@ -240,6 +261,7 @@ async fn encode(user: &User, default_subject: String, data: Data) -> Result<(Opt
         }
         Some(_) => None,
     };
+
     let format = schema
         .as_ref()
         .map(|schema| Format::Registered(schema.definition.kind))
@@ -250,6 +272,7 @@ async fn encode(user: &User, default_subject: String, data: Data) -> Result<(Opt
         .map(|data| format.encode(schema.as_deref(), &data))
         .transpose()
         .map_err(|error| invalid(error.message))?;
+
     let mut response =
         json!({"type": format.name().to_uppercase(), "size": bytes.as_ref().map_or(0, Bytes::len)});
     if let Some(schema) = schema {
@@ -261,6 +284,7 @@ async fn encode(user: &User, default_subject: String, data: Data) -> Result<(Opt
 /// Finds the ends of JSON objects in a stream of chunks, looking at each byte once.
 #[derive(Default)]
 struct Splitter {
+    /// The bytes of the object that has begun and not yet ended.
     object: Vec<u8>,
     depth: usize,
     in_string: bool,
@@ -274,8 +298,8 @@ impl Splitter {
         for &byte in chunk {
             match byte {
                 _ if self.in_string => {
-                    (self.in_string, self.is_escaped) =
-                        (byte != b'"' || self.is_escaped, byte == b'\\' && !self.is_escaped)
+                    self.in_string = byte != b'"' || self.is_escaped;
+                    self.is_escaped = byte == b'\\' && !self.is_escaped;
                 }
                 b'{' => self.depth += 1,
                 _ if self.depth == 0 && byte.is_ascii_whitespace() => continue,

@@ -1,4 +1,4 @@
-//! The records of a produce request of version 2, in memory near the size of their text.
+//! The records of a produce request of version 2, stored so that they take little more memory than their JSON text.
 
 use std::fmt;
 
@@ -23,9 +23,13 @@ pub(crate) struct Entry<'a> {
 
 /// Visits the entries of a JSON array without collecting them.
 pub(crate) fn for_each<'a>(array: &'a RawValue, visit: impl FnMut(Entry<'a>) -> Result<()>) -> Result<()> {
-    struct Each<F>(F, Option<Error>);
+    struct EntryVisitor<F> {
+        visit: F,
+        /// The error of `visit`, which serde's error type cannot carry.
+        error: Option<Error>,
+    }
 
-    impl<'a, F: FnMut(Entry<'a>) -> Result<()>> Visitor<'a> for &mut Each<F> {
+    impl<'a, F: FnMut(Entry<'a>) -> Result<()>> Visitor<'a> for &mut EntryVisitor<F> {
         type Value = ();
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -34,8 +38,8 @@ pub(crate) fn for_each<'a>(array: &'a RawValue, visit: impl FnMut(Entry<'a>) -> 
 
         fn visit_seq<A: SeqAccess<'a>>(self, mut entries: A) -> Result<(), A::Error> {
             while let Some(entry) = entries.next_element()? {
-                if let Err(error) = (self.0)(entry) {
-                    self.1 = Some(error);
+                if let Err(error) = (self.visit)(entry) {
+                    self.error = Some(error);
                     return Err(A::Error::custom("refused"));
                 }
             }
@@ -43,19 +47,19 @@ pub(crate) fn for_each<'a>(array: &'a RawValue, visit: impl FnMut(Entry<'a>) -> 
         }
     }
 
-    let mut each = Each(visit, None);
-    array.deserialize_seq(&mut each).map_err(|error| each.1.unwrap_or_else(|| error.into()))
+    let mut visitor = EntryVisitor { visit, error: None };
+    array.deserialize_seq(&mut visitor).map_err(|error| visitor.error.unwrap_or_else(|| error.into()))
 }
 
 /// Converted records, with all keys and values in one buffer.
 pub(crate) struct RecordList {
     data: Vec<u8>,
-    /// The lengths of the key and the value, and the partition.
+    /// For each record: the length of its key, the length of its value, and its partition.
     fields: Vec<[i32; 3]>,
     data_max: usize,
 }
 
-/// Stands for a null key or value, and for any partition.
+/// In [`RecordList::fields`], stands for a null key or value, or for a partition that the producer chooses.
 const NONE: i32 = -1;
 
 impl RecordList {
@@ -64,7 +68,7 @@ impl RecordList {
         Self { data: Vec::new(), fields: Vec::with_capacity(count), data_max }
     }
 
-    /// The partition is not negative.
+    /// Appends a record with this key and value. The caller has checked that `partition` is not negative.
     pub(crate) fn push(&mut self, parts: [Option<Bytes>; 2], partition: Option<i32>) -> Result<()> {
         // A schema's defaults can make a record much larger than its text.
         if self.data.len() + parts.iter().flatten().map(Bytes::len).sum::<usize>() > self.data_max {
@@ -73,7 +77,10 @@ impl RecordList {
                 format!("The converted records are larger than {} MiB.", self.data_max >> 20),
             ));
         }
-        parts.iter().flatten().for_each(|part| self.data.extend_from_slice(part));
+
+        for part in parts.iter().flatten() {
+            self.data.extend_from_slice(part);
+        }
         let [key, value] = parts.map(|part| part.map_or(NONE, |part| part.len() as i32));
         self.fields.push([key, value, partition.unwrap_or(NONE)]);
         Ok(())
