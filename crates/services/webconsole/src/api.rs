@@ -28,8 +28,11 @@ use crate::upload::UPLOAD_MAX;
 use crate::{Console, internal_topics, paging, streamed_responses, writes};
 
 const PARAMS_MAX: usize = 32 << 20;
-/// Too small to need any of the memory that requests share.
+/// The largest body before a login, in bytes. Such a body is too small to draw on the memory budget that requests
+/// share.
 const LOGIN_PARAMS_MAX: usize = 16 << 10;
+/// The operations whose response the browser saves as a file. A link starts them, so they have no custom header.
+const DOWNLOADS: [&str; 2] = ["records.export", "records.raw"];
 
 pub(crate) async fn handle(console: &Console, operation: &str, request: Request) -> Response {
     let headers = request.headers().clone();
@@ -56,12 +59,16 @@ pub(crate) fn read_only() -> Error {
 }
 
 async fn respond(console: &Console, operation: &str, request: Request) -> Result<Response> {
-    let ((request, mut body), options) = (request.into_parts(), &console.options);
-    let is_download = ["records.export", "records.raw"].contains(&operation);
-    // A page of another origin cannot send this header without a preflight request.
+    let (request, mut body) = request.into_parts();
+    let options = &console.options;
+
+    let is_download = DOWNLOADS.contains(&operation);
+    // The custom header prevents cross-site request forgery: a page of another origin cannot send it without a
+    // preflight request.
     if !is_download && (request.method != Method::POST || !request.headers.contains_key("x-ottla-console")) {
         return Err(Error::new(ErrorKind::Denied, "The API is for the console's own pages."));
     }
+
     let bearer = logins::bearer(options, &request.headers);
     let user = match bearer {
         Some(bearer) => Some(console.logins.user_of_bearer(&options.target, bearer).await?),
@@ -70,6 +77,8 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
     if user.is_none() && !["session", "login", "logout"].contains(&operation) {
         return Err(Error::new(ErrorKind::Unauthenticated, "Log in first."));
     }
+
+    // The parameters are the body, unless the query string has them, as for a download or an upload.
     let url =
         http_server::Url::parse(&format!("http://console/?{}", request.uri.query().unwrap_or_default()))
             .map_err(|error| Error::invalid(error.to_string()))?;
@@ -86,12 +95,15 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
             &in_body
         }
     };
+
     let reservation = Reservation::for_json(text).await.map_err(body_error)?;
     // An upload reserves the memory for its file later, and must not hold a reservation while it waits for that.
     let _decoded = (operation != "records.import" && user.is_some()).then_some(reservation);
     let params = serde_json::from_slice(text);
     let params =
         Params(params.map_err(|error| Error::invalid(format!("The parameters are not JSON: {error}")))?);
+
+    // The operations on logins are answered here. All others need a user.
     let user = match (operation, user) {
         ("login", _) => {
             let cookie = console
@@ -108,33 +120,45 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
         (_, None) => return Ok(reply(json!({"needs_login": true}))),
         (_, Some(user)) => user,
     };
-    let response = match operation {
-        _ if is_download && !options.export => Err(Error::new(ErrorKind::Denied, "Exports are turned off.")),
-        "records.export" => streamed_responses::export(&user.session, &params).await,
-        "records.raw" => streamed_responses::raw(&user.session, &params).await,
-        "records.scan" => streamed_responses::scan(&user.session, &params).await,
-        "sql.run" => streamed_responses::sql(&user.session, &params, options.read_only).await,
-        _ => match read(&user, operation, &params).await? {
+
+    let response = run_operation(console, &user, operation, &params, body).await;
+    Ok(abort_when(response?, console.logins.clone().ended(user)))
+}
+
+/// Runs an operation for a user who is logged in. `body` is the uploaded file, if the operation has one.
+async fn run_operation(
+    console: &Console,
+    user: &Arc<User>,
+    operation: &str,
+    params: &Params,
+    body: Body,
+) -> Result<Response> {
+    let options = &console.options;
+    match operation {
+        _ if DOWNLOADS.contains(&operation) && !options.export => {
+            Err(Error::new(ErrorKind::Denied, "Exports are turned off."))
+        }
+        "records.export" => streamed_responses::export(&user.session, params).await,
+        "records.raw" => streamed_responses::raw(&user.session, params).await,
+        "records.scan" => streamed_responses::scan(&user.session, params).await,
+        "sql.run" => streamed_responses::sql(&user.session, params, options.read_only).await,
+        _ => match read(user, operation, params).await? {
             Some(found) => Ok(reply(found)),
             None if options.read_only => Err(read_only()),
             None => {
-                let uploader = (operation == "records.import").then_some(&user);
-                let result = while_logged_in(
-                    console,
-                    uploader,
-                    checked_change(&user.session, operation, &params, body),
-                );
-                let result = result.await.flatten();
+                let uploader = (operation == "records.import").then_some(user);
+                let change = checked_change(&user.session, operation, params, body);
+                let result = while_logged_in(console, uploader, change).await.flatten();
+
                 let name = ["name", "names", "topic"].into_iter().find_map(|key| params.optional(key));
                 tracing::info!(operation, name = ?name, user = ?user.name, succeeded = result.is_ok(), "a change in the console");
                 result.map(reply)
             }
         },
-    };
-    Ok(abort_when(response?, console.logins.clone().ended(user)))
+    }
 }
 
-/// Ends an upload with the login of its user.
+/// Runs `work`, such as an upload, and aborts it if the login of `user` ends. Without a user, `work` runs to its end.
 async fn while_logged_in<T>(
     console: &Console,
     user: Option<&Arc<User>>,
@@ -165,6 +189,7 @@ async fn checked_change(session: &Session, operation: &str, params: &Params, bod
     Ok(result)
 }
 
+/// Describes the user and the console's settings for the pages.
 fn session(console: &Console, user: &User, can_log_out: bool) -> Json {
     let (options, target) = (&console.options, &console.options.target);
     let [registry, connect, sql] = Service::ALL.map(|service| target.url(service).is_some());
@@ -175,12 +200,13 @@ fn session(console: &Console, user: &User, can_log_out: bool) -> Json {
     })
 }
 
-/// Returns `None` for an operation that is not a read.
+/// Runs an operation that changes nothing. Returns `None` if `operation` is not such an operation.
 async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Json>> {
     let (session, name) = (&*user.session, || params.text("name"));
     let add_rate = |row: &mut Json| {
         row["rate"] = user.history.samples().rate(row["name"].as_str().unwrap_or_default()).into()
     };
+
     Ok(Some(match operation {
         "cluster.overview" => json!(cluster::overview(session).await?),
         "cluster.activity" => json!(activity::measure(session).await?),
@@ -221,7 +247,7 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
         "topics.describe" => json!(topics::describe(session, name()?).await?),
         "topics.configs" => json!(topics::configs(session, name()?).await?),
         "topics.validation" => json!(schema_validation::report(session, name()?).await?),
-        "records.get" => streamed_responses::one(session, params).await?,
+        "records.get" => streamed_responses::record_details(session, params).await?,
         "groups.list" => {
             let mut groups = groups::list(session).await?;
             groups.retain(|group| !group.is_internal || params.flag("internal"));
@@ -256,7 +282,7 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
         .into(),
         "connectors.list" => without_secrets(connectors::list(session).await?),
         "connectors.describe" => without_secrets(connectors::describe_masked(session, name()?).await?),
-        // As text, because JavaScript would round their numbers.
+        // Offsets are sent as JSON text within strings, because JavaScript would round their large numbers.
         "connectors.offsets" => {
             let as_text = |row: &Json| json!({"partition": row["partition"].to_string(), "offset": row["offset"].to_string()});
             connectors::offsets(session, name()?).await?.iter().map(as_text).collect()
@@ -265,20 +291,8 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
         "connectors.plugins" => connectors::plugins(session).await?.into(),
         "sql.catalog" => queries::catalog(session).await?,
         "sql.split" => {
-            let statements =
-                queries::split_in(params.optional("dialect"), params.text("script")?)?.into_iter();
-            let statement = |(text, effect)| match effect {
-                queries::Effect::Set(name, value) => json!({"text": text, "property": name, "value": value}),
-                effect => {
-                    let is_query = matches!(effect, queries::Effect::Query | queries::Effect::StandardQuery);
-                    let destroys =
-                        matches!(effect, queries::Effect::Destroy | queries::Effect::StandardDestroy);
-                    let has_status_row =
-                        matches!(effect, queries::Effect::StandardChange | queries::Effect::StandardDestroy);
-                    json!({"text": text, "destroys": destroys, "is_query": is_query, "has_rows": is_query || has_status_row})
-                }
-            };
-            statements.map(statement).collect()
+            let statements = queries::split_in(params.optional("dialect"), params.text("script")?)?;
+            statements.into_iter().map(|(text, effect)| describe_statement(&text, effect)).collect()
         }
         "users.list" => json!(access::users(session).await?),
         "acls.list" => json!(access::acls(session).await?),
@@ -287,6 +301,20 @@ async fn read(user: &User, operation: &str, params: &Params) -> Result<Option<Js
     }))
 }
 
+/// Tells the SQL page what a statement would do, before the page runs it.
+fn describe_statement(text: &str, effect: queries::Effect) -> Json {
+    use queries::Effect;
+
+    if let Effect::Set(name, value) = effect {
+        return json!({"text": text, "property": name, "value": value});
+    }
+    let is_query = matches!(effect, Effect::Query | Effect::StandardQuery);
+    let destroys = matches!(effect, Effect::Destroy | Effect::StandardDestroy);
+    let has_status_row = matches!(effect, Effect::StandardChange | Effect::StandardDestroy);
+    json!({"text": text, "destroys": destroys, "is_query": is_query, "has_rows": is_query || has_status_row})
+}
+
+/// Runs an operation that a read-only console refuses.
 async fn change(session: &Session, operation: &str, params: &Params, body: Body) -> Result<Json> {
     let (name, config) = (|| params.text("name"), &params.0["config"]);
     Ok(match operation {
@@ -353,12 +381,12 @@ async fn change(session: &Session, operation: &str, params: &Params, body: Body)
             schemas::set_compatibility(session, name()?, params.text("level")?).await?.into()
         }
         "schemas.delete" => schemas::delete(session, name()?, params.number("version")?).await?.into(),
-        // Validation makes the worker connect to the addresses in the configuration.
+        // Validation counts as a change, because it makes the worker connect to the addresses in the configuration.
         "connectors.validate" => connectors::validate(session, config).await?.into(),
         "connectors.preview" => connectors::preview(session, config).await?.into(),
         "connectors.save" => connectors::save(session, name()?, config, params.flag("replace")).await?.into(),
         "connectors.control" => connectors::control(session, name()?, params.text("action")?).await?.into(),
-        // Only the form that changes a connector gets its secrets.
+        // This read counts as a change, because it returns the connector's secrets, which only the edit form may get.
         "connectors.config" => connectors::describe(session, name()?).await?.config,
         "connectors.reset_offsets" => connectors::set_offsets(session, name()?, None).await?.into(),
         "connectors.set_offset" => {
@@ -390,7 +418,7 @@ async fn matching_topics(session: &Session, pattern: &str) -> Result<Json> {
     Ok(json!(topics::list_some(session, |all| all.retain(|name, _| names.contains(&**name))).await?))
 }
 
-/// Reads the plan of a reset that a page sends back. Its numbers may be strings.
+/// Parses the plan of an offset reset that a page sends back. Partitions and offsets may be numbers or strings.
 fn planned_offsets(plan: &[Json]) -> Result<BTreeMap<TopicPartition, Offset>> {
     let number =
         |value: &Json| value.as_i64().or_else(|| value.as_str()?.parse().ok()).filter(|number| *number >= 0);

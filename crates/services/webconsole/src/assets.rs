@@ -54,12 +54,13 @@ const FILES: &[(&str, &str)] = embed![
     "vendor/uplot.js",
 ];
 
-/// Any path outside `/assets/` is a view, which the page's script draws.
+/// Serves a file below `/assets/`. Any other path gets `index.html`, whose script draws the view for that path.
 pub(crate) fn serve(request: &Request) -> Response {
     let path = request.uri().path().strip_prefix("/assets/").unwrap_or("index.html");
     let Some((_, text)) = FILES.iter().find(|(name, _)| *name == path) else {
         return StatusCode::NOT_FOUND.into_response();
     };
+
     let content_type = match path.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
@@ -67,6 +68,7 @@ pub(crate) fn serve(request: &Request) -> Response {
         Some("svg") => "image/svg+xml",
         _ => "text/plain; charset=utf-8",
     };
+
     let mut hasher = DefaultHasher::new();
     text.hash(&mut hasher);
     let tag = format!("\"{:x}\"", hasher.finish());

@@ -30,11 +30,12 @@ impl Series {
         }
     }
 
+    /// The value that the series had at `time`, or `None` before its first sample.
     fn at(&self, time: i64) -> Option<i64> {
         Some(self.0[self.0.partition_point(|(changed, _)| *changed <= time).checked_sub(1)?].1)
     }
 
-    /// The increase per second.
+    /// The series' increase per second between two times in milliseconds. A decrease counts as 0.
     fn rate(&self, from: i64, to: i64) -> Option<f64> {
         Some((self.at(to)? - self.at(from)?).max(0) as f64 * 1000.0 / (to - from) as f64)
     }
@@ -45,10 +46,10 @@ pub(crate) struct Samples {
     times: VecDeque<i64>,
     /// The sum of each topic's high watermarks.
     ends: HashMap<Arc<str>, Series>,
-    /// The records written to topics that are not internal.
+    /// The running count of records written to all topics that are not internal.
     written: Series,
     lag: Lags,
-    /// With all records of the partitions in which a group has not committed.
+    /// The lag, plus all records of the partitions in which a group has not committed an offset.
     lag_at_most: Lags,
 }
 
@@ -68,8 +69,10 @@ impl Lags {
         groups: &[offset_snapshot::Group],
         figure: fn(&Backlog) -> i64,
     ) {
-        let (mut known, mut largest, mut total) =
-            (std::mem::take(&mut self.group_lag), HashMap::<Arc<str>, i64>::new(), 0_i64);
+        // Only the series of groups that still exist are moved back into `group_lag`.
+        let mut known = std::mem::take(&mut self.group_lag);
+        let mut largest = HashMap::<Arc<str>, i64>::new();
+        let mut total = 0_i64;
         for group in groups {
             let (id, backlogs) = (&group.listing.group_id, group.backlogs(topics));
             let sum = figure(&backlogs.values().copied().sum());
@@ -83,10 +86,11 @@ impl Lags {
                 *known = figure(&backlog).max(*known);
             }
         }
+
         self.topic_lag.retain(|topic, _| largest.contains_key(topic));
-        largest
-            .into_iter()
-            .for_each(|(topic, lag)| self.topic_lag.entry(topic).or_default().record(time, lag));
+        for (topic, lag) in largest {
+            self.topic_lag.entry(topic).or_default().record(time, lag);
+        }
         self.total_lag.record(time, total);
     }
 
@@ -100,6 +104,7 @@ impl Lags {
 }
 
 impl Samples {
+    /// Adds a sample of each topic's end, which `end_of` gives as the sum over the topic's partitions.
     fn record_ends(
         &mut self,
         time: i64,
@@ -108,9 +113,11 @@ impl Samples {
     ) {
         let (previous, mut written) = (self.times.back().copied(), self.written.at(time).unwrap_or(0));
         self.ends.retain(|name, _| topics.contains_key(name));
+
         for (name, topic) in topics {
             let Some(end) = end_of(name, topic) else { continue };
             let series = self.ends.entry(name.clone()).or_default();
+            // A topic that is new since the previous sample is taken to have been empty then.
             if let Some(previous) = previous.filter(|_| series.0.is_empty()) {
                 series.record(previous, topic.sum(|partition| partition.start).unwrap_or(0));
             }
@@ -119,6 +126,7 @@ impl Samples {
             }
             series.record(time, end);
         }
+
         self.written.record(time, written);
         self.times.push_back(time);
         self.times.retain(|sampled| *sampled >= time - SPAN_MS);
@@ -176,6 +184,7 @@ impl History {
             return Ok(());
         }
 
+        // The first sample reconstructs the past hour's throughput from record timestamps.
         if last.is_none()
             && topics.values().map(|topic| topic.partitions.len()).sum::<usize>() <= BACKFILL_PARTITIONS_MAX
         {
@@ -194,6 +203,7 @@ impl History {
                 });
             }
         }
+
         let mut samples = self.samples();
         samples.record_ends(now, &topics, |_, topic| topic.sum(|partition| partition.end));
         samples.lag.record(now, &topics, &groups, |backlog| backlog.lag);

@@ -2,7 +2,12 @@
 //!
 //! The API is `/api/OPERATION` with parameters as JSON. It is private to the pages and may change with any version.
 //!
-//! Invariant: each request runs in the [`operations::Session`] of its login, so Kafka's ACLs are the console's only roles.
+//! Invariant: each request runs in the [`operations::Session`] of its login, so Kafka's ACLs are the console's only
+//! roles.
+//!
+//! Start with `api`, which maps each operation to its code, and `logins`, which finds a request's user. `params` and
+//! `paging` serve the operations; `streamed_responses`, `writes` and `upload` handle records, and `internal_topics`
+//! guards changes. `chart_history` samples the charts, and `assets` serves the pages.
 
 mod api;
 mod assets;
@@ -28,7 +33,8 @@ use crate::logins::Logins;
 
 const TOKEN_HEADER: &str = "login.token.header";
 
-/// Pages load nothing from elsewhere, and no string can become markup or script.
+/// The security headers of every response. With them, pages load nothing from another origin, and no string can become
+/// markup or script.
 const HEADERS: [(HeaderName, &str); 3] = [
     (
         header::CONTENT_SECURITY_POLICY,

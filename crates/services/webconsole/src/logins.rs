@@ -17,7 +17,7 @@ use crate::chart_history::History;
 const COOKIE: &str = "ottla_console";
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 const AGE_MAX: Duration = Duration::from_secs(12 * 3600);
-/// A further login of the same user ends the oldest.
+/// The most logins that a user may have. A further login ends the least recently used one.
 const LOGINS_PER_USER_MAX: usize = 5;
 /// How often the login of a streamed response is checked.
 const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -52,11 +52,13 @@ struct Login {
 }
 
 pub(crate) struct Logins {
+    /// The user of every request if the console has no logins.
     everyone: Option<Arc<User>>,
     by_token: Mutex<HashMap<String, Login>>,
 }
 
 impl Logins {
+    /// Creates the set of logins, and spawns the task that ends expired and revoked logins.
     pub(crate) fn start(options: &Options) -> Arc<Self> {
         let everyone =
             (!options.login).then(|| User::new(None, Session::new(options.target.clone()), Arc::default()));
@@ -75,7 +77,8 @@ impl Logins {
         logins
     }
 
-    /// Ends the logins whose password Kafka no longer accepts. Their open connections would otherwise stay authenticated.
+    /// Ends the logins whose password Kafka no longer accepts, because connections that are already open stay
+    /// authenticated.
     async fn end_revoked(&self) {
         let targets: Vec<_> = self
             .by_token()
@@ -116,7 +119,7 @@ impl Logins {
         })
     }
 
-    /// Returns the `Set-Cookie` header.
+    /// Checks a password with Kafka and creates a login. Returns the value of the `Set-Cookie` header.
     pub(crate) async fn log_in(
         &self,
         target: &Target,
@@ -145,8 +148,10 @@ impl Logins {
             login.used = Instant::now();
             return Ok(login.user.clone());
         }
+
         let (session, name) = (target.log_in_with_token(bearer).await?, subject(bearer));
-        // Tokens are renewed every few minutes. The charts continue under the new one.
+        // Tokens are renewed every few minutes, so the login of a new token takes over the chart history of the user's
+        // previous login.
         let previous = self
             .by_token()
             .values()
@@ -157,6 +162,7 @@ impl Logins {
             previous.sampler.abort();
             previous.history.clone()
         });
+
         let user = User::new(name, session, history);
         self.insert(bearer.to_owned(), user.clone());
         Ok(user)
@@ -170,7 +176,9 @@ impl Logins {
             .map(|(token, login)| (login.used, token.clone()))
             .collect();
         own.sort();
-        own.iter().rev().skip(LOGINS_PER_USER_MAX - 1).for_each(|(_, token)| drop(logins.remove(token)));
+        for (_, token) in own.iter().rev().skip(LOGINS_PER_USER_MAX - 1) {
+            logins.remove(token);
+        }
         logins.insert(token, Login { user, created: now, used: now });
     }
 
@@ -186,6 +194,7 @@ async fn is_revoked(target: Target) -> bool {
     Session::new(target).admin().await.is_err_and(|error| error.kind == ErrorKind::Unauthenticated)
 }
 
+/// The login token in the request's cookie.
 fn token(headers: &HeaderMap) -> Option<&str> {
     let cookies = headers
         .get_all(header::COOKIE)

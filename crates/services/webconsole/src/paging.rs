@@ -15,17 +15,21 @@ pub(crate) fn page(mut rows: Vec<Json>, params: &Params) -> Result<Json> {
         rows.retain(|row| row["name"].as_str().is_some_and(|name| name.to_lowercase().contains(&search)));
     }
     let (column, descending) = (params.optional("sort").unwrap_or("name"), params.flag("descending"));
+
+    // Rows without a value come last in either direction.
     let mut order: Vec<_> = rows.iter().map(|row| (&row[column], row)).collect();
     order.sort_by(|(a, _), (b, _)| {
         a.is_null().cmp(&b.is_null()).then_with(|| if descending { compare(b, a) } else { compare(a, b) })
     });
+
     let (skip, limit) = (params.number("skip")?.unwrap_or(0), params.number("limit")?.unwrap_or(usize::MAX));
     Ok(
         json!({"total": order.len(), "rows": order.into_iter().skip(skip).take(limit).map(|(_, row)| row.clone()).collect::<Json>()}),
     )
 }
 
-/// Like [`page`] for topics. In the order of names, only those of the page need their figures.
+/// Like [`page`] for topics. If the list is sorted by name, figures are fetched only for the topics of the page.
+/// `complete` adds further columns to a row.
 pub(crate) async fn topics(session: &Session, params: &Params, complete: impl Fn(&mut Json)) -> Result<Json> {
     let search = params.optional("search").unwrap_or_default().to_lowercase();
     let is_by_name =
@@ -43,6 +47,7 @@ pub(crate) async fn topics(session: &Session, params: &Params, complete: impl Fn
             *all = std::mem::take(all).into_iter().skip(skip).take(limit).collect();
         }
     };
+
     let mut rows = to_rows(&operations::topics::list_some(session, choose).await?);
     rows.iter_mut().for_each(complete);
     if is_by_name { Ok(json!({"total": total, "rows": rows})) } else { page(rows, params) }

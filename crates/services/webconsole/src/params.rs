@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 pub(crate) struct Params(pub(crate) Json);
 
 impl Params {
-    /// An empty string counts as absent.
+    /// Returns a string parameter. An empty string counts as absent.
     pub(crate) fn optional(&self, name: &str) -> Option<&str> {
         self.0[name].as_str().filter(|text| !text.is_empty())
     }
@@ -44,7 +44,7 @@ impl Params {
         self.0[name].as_array().map_or(&[], Vec::as_slice)
     }
 
-    /// A list that is separated by spaces.
+    /// Splits a string parameter at whitespace.
     pub(crate) fn words(&self, name: &str) -> Vec<String> {
         self.optional(name).unwrap_or_default().split_whitespace().map(str::to_owned).collect()
     }
@@ -62,7 +62,7 @@ impl Params {
         Ok([self.parsed("key_format")?.unwrap_or_default(), self.parsed("value_format")?.unwrap_or_default()])
     }
 
-    /// The `.proto` file of values, and its message.
+    /// Returns the `.proto` file that describes record values, and the name of the message type in it.
     pub(crate) fn proto(&self) -> (Option<ProtoFile>, Option<String>) {
         let file = self.optional("proto").map(|text| {
             let mut file = ProtoFile::default();
@@ -72,7 +72,7 @@ impl Params {
         (file, self.optional("message").map(str::to_owned))
     }
 
-    /// The records that the request is about.
+    /// Builds the query that selects the records that the request is about.
     pub(crate) async fn query(&self, session: &Session) -> Result<Query> {
         let span = |span: &Json| {
             let number = |index: usize| span[index].as_i64().or_else(|| span[index].as_str()?.parse().ok());
@@ -85,6 +85,7 @@ impl Params {
                 .collect::<Option<_>>()
                 .ok_or_else(|| Error::invalid("The offsets are invalid."))
         });
+
         let mut query = Query::default();
         query.topic = self.text("topic")?.to_owned();
         query.topic_id = self.optional("topic_id").map(str::to_owned);

@@ -15,29 +15,32 @@ use service_runtime::streamed::{self, BodyWriter};
 
 use crate::params::Params;
 
-/// How much of a key, value or header a list shows, and how much a single record does.
+/// How many bytes of a key, value or header a list of records shows.
 const PREVIEW_BYTES: usize = 2048;
+/// How many bytes of a key, value or header the view of a single record shows.
 const DETAIL_BYTES: usize = 1 << 20;
 const PAGE_MAX: usize = 1000;
 const UPDATE_INTERVAL: Duration = Duration::from_millis(200);
-/// An update of a scan that follows has its newest records, and counts the rest.
+/// While a scan follows a topic, each update has at most this many of the newest records. The others are only counted.
 const TAIL_RECORDS_MAX: usize = 50;
 const JSON_LINES: [(header::HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/x-ndjson")];
 
-/// Responds with updates as JSON lines. Each has new records, the counters, the offsets that remain and the ends of the logs.
+/// Responds with a stream of updates as JSON lines. Each update has new records, the counters, the offsets that remain
+/// and the ends of the logs.
 pub(crate) async fn scan(session: &Session, params: &Params) -> Result<Response> {
     let mut query = params.query(session).await?;
     let counts_only = params.flag("count");
     query.follow = query.start == Start::End;
     query.limit =
         (!query.follow && !counts_only).then_some(params.number("limit")?.unwrap_or(50).min(PAGE_MAX));
-    let kept = if counts_only {
+    let records_max = if counts_only {
         0
     } else if query.follow {
         TAIL_RECORDS_MAX
     } else {
         usize::MAX
     };
+
     let highlighter = Highlighter::new(&query);
     let condition = query.filter.clone();
     let mut scan = Scan::open(session, query).await?;
@@ -45,10 +48,15 @@ pub(crate) async fn scan(session: &Session, params: &Params) -> Result<Response>
         let (mut records, mut updated) = (VecDeque::new(), None::<Instant>);
         loop {
             let (is_over, error) = match scan.next().await {
-                Ok(batch) => (batch.map(|batch| records.extend(batch)).is_none(), None),
+                Ok(Some(batch)) => {
+                    records.extend(batch);
+                    (false, None)
+                }
+                Ok(None) => (true, None),
                 Err(error) => (true, Some(error.message)),
             };
-            records.drain(..records.len().saturating_sub(kept));
+            records.drain(..records.len().saturating_sub(records_max));
+
             if is_over || updated.is_none_or(|at| at.elapsed() >= UPDATE_INTERVAL) {
                 let mut update = json!(scan.progress());
                 update["records"] = records
@@ -62,10 +70,12 @@ pub(crate) async fn scan(session: &Session, params: &Params) -> Result<Response>
                 update["condition"] = json!(condition);
                 update["spans"] = spans(&scan.remaining());
                 update["ends"] = spans(scan.ends());
-                (update["finished"], update["error"]) = (is_over.into(), error.into());
+                update["finished"] = is_over.into();
+                update["error"] = error.into();
                 out.write(format!("{update}\n")).await;
                 updated = Some(Instant::now());
             }
+
             if is_over {
                 return;
             }
@@ -79,7 +89,8 @@ fn spans(spans: &[Span]) -> Json {
     spans.iter().map(|span| json!([span.partition, span.from, span.to])).collect()
 }
 
-pub(crate) async fn first(session: &Session, params: &Params) -> Result<(Scan, ConsumerRecord)> {
+/// Returns the first record that the request selects, with the scan whose decoder can read it.
+pub(crate) async fn first_record(session: &Session, params: &Params) -> Result<(Scan, ConsumerRecord)> {
     let mut scan = Scan::open(session, params.query(session).await?).await?;
     while let Some(records) = scan.next().await? {
         if let Some(record) = records.into_iter().next() {
@@ -93,11 +104,12 @@ pub(crate) async fn first(session: &Session, params: &Params) -> Result<(Scan, C
 }
 
 /// Returns one record in more detail than a list has.
-pub(crate) async fn one(session: &Session, params: &Params) -> Result<Json> {
-    let (mut scan, record) = first(session, params).await?;
+pub(crate) async fn record_details(session: &Session, params: &Params) -> Result<Json> {
+    let (mut scan, record) = first_record(session, params).await?;
     Ok(json!(scan.decoder().view(&record, DETAIL_BYTES)))
 }
 
+/// The headers that make a browser save the response as a file of this name.
 fn download(name: &str) -> [(header::HeaderName, String); 2] {
     let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric() && !"._-".contains(letter), "_");
     [
@@ -108,7 +120,7 @@ fn download(name: &str) -> [(header::HeaderName, String); 2] {
 
 /// Responds with the bytes of one key or value.
 pub(crate) async fn raw(session: &Session, params: &Params) -> Result<Response> {
-    let (_, record) = first(session, params).await?;
+    let (_, record) = first_record(session, params).await?;
     let (part, bytes) =
         if params.optional("part") == Some("key") { ("key", record.key) } else { ("value", record.value) };
     Ok((
@@ -127,6 +139,7 @@ pub(crate) async fn export(session: &Session, params: &Params) -> Result<Respons
     let headers = download(&format!("{}.jsonl", query.topic));
     let mut export = export::Export::new(session);
     let mut scan = Scan::open(session, query).await?;
+
     let body = streamed::body(async move |out| {
         loop {
             match scan.next().await {
@@ -156,6 +169,7 @@ pub(crate) async fn sql(session: &Session, params: &Params, read_only: bool) -> 
     if read_only && !matches!(effect, Effect::Query | Effect::StandardQuery | Effect::Describe) {
         return Err(crate::api::read_only());
     }
+
     let properties = json!(params.map("properties"));
     let mut response =
         queries::run(session, statement, effect, &properties, params.optional("dialect")).await?;

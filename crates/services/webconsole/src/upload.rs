@@ -1,4 +1,5 @@
-//! Reads an uploaded file within the memory budget of requests. Its records are held in memory until all are checked.
+//! Reads an uploaded file within the memory budget of requests. The file's records are held in memory until all are
+//! checked.
 
 use axum::body::Body;
 use http_server::{RequestBody, Reservation};

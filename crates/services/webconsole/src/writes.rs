@@ -13,34 +13,41 @@ fn options(params: &Params) -> Result<WriteOptions> {
     let (mut options, text) = (WriteOptions::default(), |name| params.optional(name).map(str::to_owned));
     let [keys, values] = &mut options.choices;
     [keys.format, values.format] = params.formats()?;
-    (keys.subject, keys.message, keys.schema_id) =
-        (text("key_subject"), text("key_message"), params.number("key_schema_id")?);
-    (values.subject, values.schema_id) = (text("subject"), params.number("schema_id")?);
+    keys.subject = text("key_subject");
+    keys.message = text("key_message");
+    keys.schema_id = params.number("key_schema_id")?;
+    values.subject = text("subject");
+    values.schema_id = params.number("schema_id")?;
     (values.proto, values.message) = params.proto();
+
     let header = |pair: &Json| Some(RecordHeader::new(pair[0].as_str()?, pair[1].as_str()?.to_owned()));
     options.deleted_key = text("key").filter(|_| params.0.get("value") == Some(&Json::Null));
     options.key = text("key").filter(|_| !params.0["source"].is_object());
     options.headers = params.list("headers").iter().filter_map(header).collect();
-    (options.partition, options.partitioner) = (params.number("partition")?, params.parsed("partitioner")?);
-    (options.timestamps, options.raw, options.is_dry_run) =
-        (params.parsed("timestamps")?, params.flag("raw"), params.flag("dry_run"));
+    options.partition = params.number("partition")?;
+    options.partitioner = params.parsed("partitioner")?;
+    options.timestamps = params.parsed("timestamps")?;
+    options.raw = params.flag("raw");
+    options.is_dry_run = params.flag("dry_run");
     options.adds_versions = params.flag("add_versions");
     Ok(options)
 }
 
 /// Writes one record. A key or value that is absent, and the headers, come from the record that `source` names.
-/// With `ask`, a record that has notes is not written, and only these are returned.
+/// With `ask`, a record that causes notes for the user is not written, and only the notes are returned.
 pub(crate) async fn produce(session: &Session, params: &Params) -> Result<Json> {
     let topic = params.text("topic")?;
-    let (mut destination, mut record) =
-        (Destination::open(session, topic, options(params)?).await?, Record::new(topic));
+    let mut destination = Destination::open(session, topic, options(params)?).await?;
+    let mut record = Record::new(topic);
     let mut source = None;
     if params.0["source"].is_object() {
-        let (_, found) =
-            source.insert(streamed_responses::first(session, &Params(params.0["source"].clone())).await?);
-        (record.key, record.value, record.headers) =
-            (found.key.clone(), found.value.clone(), found.headers.iter().collect());
+        let source_params = Params(params.0["source"].clone());
+        let (_, found) = source.insert(streamed_responses::first_record(session, &source_params).await?);
+        record.key = found.key.clone();
+        record.value = found.value.clone();
+        record.headers = found.headers.iter().collect();
     }
+
     for (name, is_key) in [("key", true), ("value", false)] {
         let original = source.as_mut().and_then(|(scan, found)| scan.decoder().decode(&*found, is_key));
         match params.0.get(name).map(Json::as_str) {
@@ -53,6 +60,7 @@ pub(crate) async fn produce(session: &Session, params: &Params) -> Result<Json> 
             None => {}
         }
     }
+
     if source.is_some_and(|(_, found)| *found.topic != *topic) {
         destination.check_outline(&record);
     }
@@ -60,6 +68,7 @@ pub(crate) async fn produce(session: &Session, params: &Params) -> Result<Json> 
     if params.flag("ask") && !destination.notes().is_empty() {
         return Ok(json!({"notes": destination.notes()}));
     }
+
     let mut writer = Writer::new(session).await?;
     writer.send(record).await?;
     let (_, last) = writer.finish().await?;
@@ -76,11 +85,13 @@ pub(crate) async fn import(session: &Session, params: &Params, body: Body) -> Re
     for (column, kind) in params.map("column_types") {
         reading.column_types.set(&column, &kind.unwrap_or_default())?;
     }
+
     let mut destination = Destination::open(session, params.text("topic")?, options(params)?).await?;
     let records = files::records(&mut destination, &file, reading)?;
     if params.flag("dry_run") {
         return Ok(json!(destination.preview(&records)));
     }
+
     let mut writer = Writer::new(session).await?;
     for record in records {
         writer.send(record).await?;
