@@ -69,15 +69,17 @@ struct Resources {
 const COLUMNS: &str = "principal permission operation resource_type name pattern host";
 
 impl Acls {
+    /// Returns an ACL for each combination of a resource and an operation.
     fn rows(&self) -> Vec<Json> {
-        let (resources, cluster) =
-            (&self.resources, Vec::from_iter(self.resources.cluster.then(|| "kafka-cluster".to_owned())));
+        let resources = &self.resources;
+        let cluster = Vec::from_iter(resources.cluster.then(|| "kafka-cluster".to_owned()));
         let kinds = [
             ("topic", &resources.topic),
             ("group", &resources.group),
             ("transactional_id", &resources.transactional_id),
             ("cluster", &cluster),
         ];
+
         let mut rows = Vec::new();
         for (kind, name) in
             kinds.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, name)))
@@ -92,13 +94,14 @@ impl Acls {
         rows
     }
 
-    /// Gives each resource only its own operations. An operation or a resource that would be left out entirely is kept,
-    /// with a warning.
+    /// Returns the ACLs whose operation exists for their resource type, and warnings. If that would leave out an
+    /// operation or a resource type entirely, its ACLs are kept, with a warning.
     fn meaningful_rows(&self) -> (Vec<Json>, BTreeSet<String>) {
         let (mut rows, meaningless): (Vec<_>, Vec<_>) = self.rows().into_iter().partition(has_meaning);
         let is_used = |row: &Json, field: &str| rows.iter().any(|other| other[field] == row[field]);
         let is_kept = |row: &Json| !is_used(row, "operation") || !is_used(row, "resource_type");
         let kept: Vec<_> = meaningless.into_iter().filter(is_kept).collect();
+
         let warning = |row: &Json| {
             let [operation, kind] =
                 ["operation", "resource_type"].map(|field| row[field].as_str().unwrap_or_default());
@@ -113,7 +116,8 @@ impl Acls {
     }
 }
 
-/// An operation that is misspelled counts too, so that it is refused.
+/// Whether an ACL's operation exists for its resource type. A misspelled operation also passes, so that it is refused
+/// later and not dropped.
 fn has_meaning(row: &Json) -> bool {
     let operation = row["operation"].as_str().map(str::trim).and_then(Operation::parse);
     let kind = row["resource_type"].as_str().and_then(ResourceType::parse);

@@ -26,7 +26,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::{sleep, timeout};
 
 use crate::status::{self, Node};
-use control::Order;
+use control::Request;
 #[doc(hidden)]
 pub use nodes::{Nodes, controller_count, secure};
 
@@ -34,8 +34,8 @@ pub use nodes::{Nodes, controller_count, secure};
 pub const TO_CONTROLLER: u16 = 100;
 /// The distance from the broker port of a secured node to its inter-broker port.
 const TO_INTERNAL: u16 = 200;
-/// `ottla demo node FILE` runs a node that ends when its standard input does. The first line of that input is a value for
-/// [`base::config::SERVICE_URLS`].
+/// The subcommand in `ottla demo node FILE`, which runs a node that ends when its standard input does. The first line
+/// of that input is a value for [`base::config::SERVICE_URLS`].
 pub const NODE: &str = "node";
 
 const USAGE: &str = "\
@@ -57,37 +57,39 @@ ottla cluster tiers        show what is in tiered storage and what is local";
 /// The default cluster directory.
 const DIR: &str = "./ottla-cluster";
 /// The timeout for the cluster to form.
-const PATIENCE: Duration = Duration::from_secs(60);
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What the command line asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Wanted {
+struct Invocation {
     dir: PathBuf,
     port: u16,
-    what: What,
+    action: Action,
     is_secure: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum What {
-    /// Run a cluster of this many nodes; by default, of the existing ones.
+enum Action {
+    /// Run a cluster of this many nodes. Without a number, run as many as the directory has.
     Run(Option<u16>),
     /// Send a command to a running cluster.
-    Tell(Order),
+    Send(Request),
 }
 
-/// Runs a `kafka-*` tool by name and returns its exit code. The caller provides it: the tools are above this crate.
+/// Runs a `kafka-*` tool by name and returns its exit code. The caller provides this function, because the tools are
+/// in a higher layer.
 pub type RunTool = fn(&str, &[String], &mut Console) -> u8;
 
 /// Starts the services beside a cluster, given its bootstrap servers and directory.
 pub type Companion = dyn Fn(&str, &std::path::Path) -> std::result::Result<Box<dyn Services>, String>;
 
-/// The running services of a cluster. They are dropped before the nodes stop.
+/// The running services of a cluster. The value is dropped before the nodes stop.
 pub trait Services {
     /// Returns the value of [`base::config::SERVICE_URLS`].
     fn urls(&self) -> String;
 
-    /// Returns the line that tells a node of the services. It may contain a password.
+    /// Returns the line that gives a node the services' addresses on its standard input. The line may contain a
+    /// password.
     fn line_for_nodes(&self) -> String {
         self.urls()
     }
@@ -107,13 +109,16 @@ pub fn run(arguments: &[String], run_tool: RunTool, companion: &Companion) -> u8
             console.line(format_args!("{USAGE}"));
             Ok(())
         }
-        arguments => parse(arguments).and_then(|wanted| carry_out(&wanted, run_tool, companion, console)),
+        arguments => {
+            parse(arguments).and_then(|invocation| execute(&invocation, run_tool, companion, console))
+        }
     };
     end(outcome, USAGE, console)
 }
 
-fn parse(arguments: &[String]) -> Result<Wanted> {
-    let mut wanted = Wanted { dir: DIR.into(), port: 9092, what: What::Run(None), is_secure: false };
+fn parse(arguments: &[String]) -> Result<Invocation> {
+    let mut invocation =
+        Invocation { dir: DIR.into(), port: 9092, action: Action::Run(None), is_secure: false };
     let (mut words, mut rest) = (Vec::new(), arguments.iter());
     while let Some(argument) = rest.next() {
         let (flag, value) = match argument.split_once('=') {
@@ -122,13 +127,13 @@ fn parse(arguments: &[String]) -> Result<Wanted> {
         };
         let mut value = || value.clone().or_else(|| rest.next().cloned());
         match flag {
-            "--secure" if argument == flag => wanted.is_secure = true,
+            "--secure" if argument == flag => invocation.is_secure = true,
             "--dir" => match value() {
-                Some(dir) => wanted.dir = dir.into(),
+                Some(dir) => invocation.dir = dir.into(),
                 None => return usage("--dir needs a directory."),
             },
             "--port" => match value().and_then(|port| port.parse().ok()) {
-                Some(port) => wanted.port = port,
+                Some(port) => invocation.port = port,
                 None => return usage("--port needs a port."),
             },
             flag if flag.starts_with('-') => {
@@ -137,100 +142,116 @@ fn parse(arguments: &[String]) -> Result<Wanted> {
             _ => words.push(argument.as_str()),
         }
     }
+
     let id = |text: &str| match text.parse() {
         Ok(id) => Ok(id),
         Err(_) => usage(format!("{text} is not a node id; the ids are 1, 2, 3 …")),
     };
-    wanted.what = match words[..] {
-        [] => What::Run(None),
-        ["status"] => What::Tell(Order::Status),
-        ["kill", node] => What::Tell(Order::Kill(id(node)?)),
-        ["stop", node] => What::Tell(Order::Stop(id(node)?)),
-        ["start", node] => What::Tell(Order::Start(id(node)?)),
+    invocation.action = match words[..] {
+        [] => Action::Run(None),
+        ["status"] => Action::Send(Request::Status),
+        ["kill", node] => Action::Send(Request::Kill(id(node)?)),
+        ["stop", node] => Action::Send(Request::Stop(id(node)?)),
+        ["start", node] => Action::Send(Request::Start(id(node)?)),
         [count] => match count.parse() {
-            Ok(count @ 1..=100) => What::Run(Some(count)),
+            Ok(count @ 1..=100) => Action::Run(Some(count)),
             Ok(_) => return usage("A cluster has 1 to 100 nodes."),
             Err(_) => return usage(format!("{count} is not a command of ottla cluster.")),
         },
         _ => return usage(format!("{} is not a command of ottla cluster.", words.join(" "))),
     };
-    Ok(wanted)
+    Ok(invocation)
 }
 
-fn carry_out(wanted: &Wanted, run_tool: RunTool, companion: &Companion, console: &mut Console) -> Result<()> {
-    match wanted.what {
-        What::Tell(order) => {
-            console.line(format_args!("{}", control::tell(&wanted.dir, order)?.trim_end()));
+fn execute(
+    invocation: &Invocation,
+    run_tool: RunTool,
+    companion: &Companion,
+    console: &mut Console,
+) -> Result<()> {
+    match invocation.action {
+        Action::Send(request) => {
+            console.line(format_args!("{}", control::send_request(&invocation.dir, request)?.trim_end()));
             Ok(())
         }
-        What::Run(count) => {
-            if control::is_served(&wanted.dir) {
-                return failed(format!("A cluster is already running in {}.", wanted.dir.display()));
+        Action::Run(count) => {
+            if control::is_served(&invocation.dir) {
+                return failed(format!("A cluster is already running in {}.", invocation.dir.display()));
             }
-            if wanted.is_secure {
-                secure(&wanted.dir, wanted.port, count)?;
+            if invocation.is_secure {
+                secure(&invocation.dir, invocation.port, count)?;
             }
-            let mut nodes = Nodes::prepare(run_tool, &wanted.dir, count, wanted.port, &[])?;
-            block_on(serve(&mut nodes, wanted, companion, console))
+            let mut nodes = Nodes::prepare(run_tool, &invocation.dir, count, invocation.port, &[])?;
+            block_on(serve(&mut nodes, invocation, companion, console))
         }
     }
 }
 
+/// Starts the nodes and the services, answers requests on the control socket until a signal arrives, and then stops
+/// everything.
 async fn serve(
     nodes: &mut Nodes,
-    wanted: &Wanted,
+    invocation: &Invocation,
     companion: &Companion,
     console: &mut Console,
 ) -> Result<()> {
-    let (speaker, mut orders) = unbounded_channel();
+    let (request_sender, mut requests) = unbounded_channel();
     let begin = Instant::now();
     nodes.start_all()?;
+
     let servers = nodes.servers();
-    let (mut options, admin_file) = (Secured::from(ClientOptions::new("")), admin_file(&wanted.dir));
+    let mut options = Secured::from(ClientOptions::new(""));
+    let admin_file = admin_file(&invocation.dir);
     for (name, value) in admin_file.as_deref().map(read_properties).transpose()?.unwrap_or_default() {
         options.set(&name, &value)?;
     }
     options.set("bootstrap.servers", &servers)?;
-    // One receiver for the whole run: a signal that arrives between two would be lost.
+
+    // One signal listener serves the whole run, because a signal that arrived between two listeners would be lost.
     let mut end = std::pin::pin!(told_to_end());
     let admin = tokio::select! { admin = ready_with(options, nodes.len()) => admin?,
         () = &mut end => return Ok(()),
         () = nodes.ended() => return failed(nodes.why_ended()),
     };
-    let _control = control::serve(&wanted.dir, speaker)?;
+
+    let _control = control::serve(&invocation.dir, request_sender)?;
     console.line(format_args!(
         "{} nodes on {servers}, ready after {:.1} s; data in {}",
         nodes.len(),
         begin.elapsed().as_secs_f64(),
-        wanted.dir.display()
+        invocation.dir.display()
     ));
-    admin_file.iter().for_each(|file| {
-        console.line(format_args!("TLS, SASL and ACLs are on; tools need --command-config {file}"))
-    });
+    if let Some(file) = &admin_file {
+        console.line(format_args!("TLS, SASL and ACLs are on; tools need --command-config {file}"));
+    }
     console.line(format_args!("ottla cluster kill 2, start 2, status; Ctrl-C stops all nodes\n"));
     console.flush();
-    let companion = companion(&servers, &wanted.dir).or_else(failed)?;
+
+    let companion = companion(&servers, &invocation.dir).or_else(failed)?;
     nodes.publish(companion.line_for_nodes());
-    let is_watched = std::io::IsTerminal::is_terminal(&std::io::stdout());
-    let mut drawn = 0;
+
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
+    let mut drawn_lines = 0;
     loop {
-        if is_watched {
-            drawn = redraw(&screen(&admin, nodes).await, drawn);
+        if is_terminal {
+            drawn_lines = redraw(&screen(&admin, nodes).await, drawn_lines);
         }
         tokio::select! {
             () = &mut end => break,
-            Some((order, answer)) = orders.recv() => {
-                let told = match order {
-                    Order::Status => Ok(screen(&admin, nodes).await),
-                    Order::Servers => Ok(servers.clone()),
-                    order => nodes.carry_out(order),
+            Some((request, responder)) = requests.recv() => {
+                let response = match request {
+                    Request::Status => Ok(screen(&admin, nodes).await),
+                    Request::Servers => Ok(servers.clone()),
+                    request => nodes.handle_request(request),
                 };
                 // The requester may have disconnected.
-                let _ = answer.send(told);
+                let _ = responder.send(response);
             }
             () = sleep(Duration::from_secs(1)) => {}
         }
     }
+
+    // The services stop first, while they can still reach the brokers.
     drop(companion);
     nodes.stop_all().await;
     Ok(())
@@ -248,7 +269,7 @@ pub(crate) fn servers_in_place_of(address: &str) -> Option<String> {
     if !control::is_served(dir) || std::net::TcpStream::connect(address).is_ok() {
         return None;
     }
-    let response = control::tell(dir, Order::Servers).ok()?;
+    let response = control::send_request(dir, Request::Servers).ok()?;
     let servers = response.trim_end();
     if servers.split(',').any(|server| server == address) { Some(servers.to_owned()) } else { None }
 }
@@ -271,9 +292,9 @@ async fn ready_with(mut options: Secured, count: usize) -> Result<Admin> {
         }
         Ok(admin)
     };
-    match timeout(PATIENCE, all_known).await {
+    match timeout(FORMATION_TIMEOUT, all_known).await {
         Ok(admin) => admin,
-        Err(_) => failed(format!("The cluster did not form within {} s.", PATIENCE.as_secs())),
+        Err(_) => failed(format!("The cluster did not form within {} s.", FORMATION_TIMEOUT.as_secs())),
     }
 }
 
@@ -287,9 +308,9 @@ async fn screen(admin: &Admin, nodes: &Nodes) -> String {
 }
 
 /// Draws the screen over the previous one, and returns its number of lines.
-fn redraw(screen: &str, drawn: usize) -> usize {
+fn redraw(screen: &str, drawn_lines: usize) -> usize {
     let mut output = std::io::stdout().lock();
-    let up = if drawn == 0 { String::new() } else { format!("\x1b[{drawn}A") };
+    let up = if drawn_lines == 0 { String::new() } else { format!("\x1b[{drawn_lines}A") };
     // The terminal may have been closed.
     let _ = write!(output, "{up}\x1b[J{screen}").and_then(|()| output.flush());
     screen.lines().count()
@@ -301,15 +322,19 @@ mod tests {
 
     #[test]
     fn command_lines() {
-        let check = |line: &str, expect: Option<(&str, u16, What)>| {
+        let check = |line: &str, expect: Option<(&str, u16, Action)>| {
             let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            let expect =
-                expect.map(|(dir, port, what)| Wanted { dir: dir.into(), port, what, is_secure: false });
+            let expect = expect.map(|(dir, port, action)| Invocation {
+                dir: dir.into(),
+                port,
+                action,
+                is_secure: false,
+            });
             assert_eq!(parse(&arguments).ok(), expect, "{line}");
         };
-        check("", Some((DIR, 9092, What::Run(None))));
-        check("5 --dir /d --port=7000", Some(("/d", 7000, What::Run(Some(5)))));
-        check("--dir=/d kill 2", Some(("/d", 9092, What::Tell(Order::Kill(2)))));
+        check("", Some((DIR, 9092, Action::Run(None))));
+        check("5 --dir /d --port=7000", Some(("/d", 7000, Action::Run(Some(5)))));
+        check("--dir=/d kill 2", Some(("/d", 9092, Action::Send(Request::Kill(2)))));
         for wrong in ["0", "101", "kill", "kill all", "frobnicate", "--port x", "--x"] {
             check(wrong, None);
         }

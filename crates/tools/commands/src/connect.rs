@@ -56,8 +56,8 @@ pub fn run(name: &str, arguments: &[String], plugins: &'static [Plugin], levels:
             console.line(format_args!("{USAGE}"));
             Ok(())
         }
-        ("connect-standalone", arguments) => stand_alone(arguments, surroundings, console),
-        ("connect-distributed", arguments) => distribute(arguments, surroundings, console),
+        ("connect-standalone", arguments) => run_standalone(arguments, surroundings, console),
+        ("connect-distributed", arguments) => run_distributed(arguments, surroundings, console),
         ("connect-internal-topics", [word, flag, file]) if word == "create" && flag == "--worker-config" => {
             create_topics(file)
         }
@@ -70,8 +70,8 @@ pub fn run(name: &str, arguments: &[String], plugins: &'static [Plugin], levels:
     end(outcome, USAGE, console)
 }
 
-fn stand_alone(arguments: &[String], surroundings: Surroundings, console: &mut Console) -> Result<()> {
-    // Kafka's script has this flag.
+fn run_standalone(arguments: &[String], surroundings: Surroundings, console: &mut Console) -> Result<()> {
+    // Kafka's script takes `-daemon`, so the flag is accepted and ignored.
     let arguments: Vec<_> = arguments.iter().filter(|argument| *argument != "-daemon").collect();
     let Some((worker, files)) = arguments.split_first() else {
         return usage("A worker needs its configuration.");
@@ -83,12 +83,12 @@ fn stand_alone(arguments: &[String], surroundings: Surroundings, console: &mut C
             add(&worker, file, console).await?;
         }
         announce(&worker, console);
-        run_until_told(worker).await;
+        run_until_signal(worker).await;
         Ok(())
     })
 }
 
-fn distribute(arguments: &[String], surroundings: Surroundings, console: &mut Console) -> Result<()> {
+fn run_distributed(arguments: &[String], surroundings: Surroundings, console: &mut Console) -> Result<()> {
     let [worker] = &arguments.iter().filter(|argument| *argument != "-daemon").collect::<Vec<_>>()[..] else {
         return usage("A worker needs its configuration, and gets its connectors over REST.");
     };
@@ -96,7 +96,7 @@ fn distribute(arguments: &[String], surroundings: Surroundings, console: &mut Co
     block_on(async {
         let worker = distributed::start(&properties, surroundings).await?;
         announce(&worker, console);
-        run_until_told(worker).await;
+        run_until_signal(worker).await;
         Ok(())
     })
 }
@@ -123,7 +123,7 @@ async fn add(worker: &Worker, file: &str, console: &mut Console) -> Result<()> {
 }
 
 /// Runs the worker until SIGINT or SIGTERM.
-pub async fn run_until_told(worker: Worker) {
+pub async fn run_until_signal(worker: Worker) {
     told_to_end().await;
     worker.stop().await;
 }
@@ -171,15 +171,17 @@ pub fn presets(address: &str, folder: &Path) -> std::result::Result<Properties, 
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
     .into();
-    // Not for keys. They decide partitions and compaction, so all workers must agree, whatever the age of their directories.
+
+    // Keys never get this format. Their bytes decide partitions and compaction, so all workers must encode them alike,
+    // whatever the age of their directories.
     if writes_logical_text(folder).map_err(|error| format!("{}: {error}", folder.display()))? {
         properties.insert("value.converter.logical.format".to_owned(), "text".to_owned());
     }
     Ok(properties)
 }
 
-/// Applies a user's settings to the [`presets`]. If they name another converter, the preset of `JsonConverter` is removed.
-/// A value converter that they configure encodes dates and decimals as in Kafka.
+/// Applies a user's settings to the [`presets`]. If the settings name another converter, the preset of `JsonConverter`
+/// is removed. If they configure the value converter, it encodes dates and decimals as in Kafka.
 pub fn override_presets(presets: &mut Properties, settings: &Properties) {
     for converter in ["key.converter", "value.converter"] {
         let is_json = |class: &String| {

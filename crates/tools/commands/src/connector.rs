@@ -81,6 +81,7 @@ pub(crate) enum Command {
     },
 }
 
+/// Reads a connector's file. Returns its name, its configuration and its initial state.
 fn read(file: &Path) -> Result<(String, Json, Option<String>)> {
     let connector =
         connect::files::read_connector(file).map_err(|error| Error::invalid(error.to_string()))?;
@@ -103,10 +104,11 @@ fn warnings(tasks: &[Json]) -> String {
 
 /// Prints what is wrong with these connectors, which their states do not show.
 async fn warn_of_findings(session: &Session, connectors: &[connectors::Summary]) {
-    // The states have just been read, so a failure here is not worth a message.
+    // The warnings are only an addition to the states that were just read, so a failure to get them is ignored.
     let findings = status::report_of(session, Service::Connect).await.unwrap_or_default().findings;
     for connector in connectors {
-        let problem = findings.iter().find(|one| one.is_problem() && one.subject.name == connector.name);
+        let problem =
+            findings.iter().find(|finding| finding.is_problem() && finding.subject.name == connector.name);
         match (problem, &connector.error) {
             (Some(problem), _) => {
                 warn(format!("{} ({})", problem.sentence(), crate::status::details(problem)))
@@ -144,6 +146,7 @@ async fn capture(
         None => Err(Error::invalid(format!("'{setting}' is not NAME=VALUE."))),
     };
     capture.extend(settings.iter().map(pair).collect::<Result<_>>()?);
+
     let mut errors = capture.check(session).await?;
     let needs_password = errors.iter().any(|error| error.contains("password"));
     if needs_password && !has_password && std::io::stdin().is_terminal() {
@@ -155,6 +158,7 @@ async fn capture(
     if !errors.is_empty() {
         return Err(Error::invalid(errors.join("\n")));
     }
+
     let name = &capture.name;
     if replace {
         capture.replace(session).await?;
@@ -166,6 +170,7 @@ async fn capture(
             "The connector {name} was created, but has an error: {error}. `ottla status` has the remedy."
         )));
     }
+
     for task in &created.task_details {
         for warning in task["warnings"].as_array().into_iter().flatten() {
             warn(warning["message"].as_str().unwrap_or_default());
@@ -178,11 +183,43 @@ async fn capture(
     )
 }
 
+async fn reset_offsets(name: &str, dry_run: &DryRun, session: &Session, output: &Output) -> Result<()> {
+    let offsets = connectors::offsets(session, name).await?;
+    let details = table(&offsets, "partition offset");
+    if dry_run.stops(output, &offsets, &details, &format!("Remove these offsets of {name}"))? {
+        return Ok(());
+    }
+
+    if let Err(error) = connectors::set_offsets(session, name, None).await {
+        // If the worker refused because the connector is not stopped, the message names the command that stops it.
+        if error.kind != ErrorKind::Invalid
+            || connectors::describe(session, name).await?.summary.state == "STOPPED"
+        {
+            return Err(error);
+        }
+        let message = format!("{name} must be stopped first. Run `ottla connector stop {name}`.");
+        return Err(Error::new(error.kind, message));
+    }
+    output.done(json!({"name": name}), &format!("Reset the offsets of {name}."))
+}
+
+fn description_text(connector: &connectors::Description) -> String {
+    let error = connector.summary.error.as_deref();
+    let error = error.map(|error| format!("\n{}\n", printable(error, true))).unwrap_or_default();
+    format!(
+        "{}\n{}{}{error}",
+        fields(connector, "name type class state owner topics"),
+        table(&connector.task_details, "id state worker_id"),
+        warnings(&connector.task_details)
+    )
+}
+
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let control = async |name: &str, action, done: &str| {
         connectors::control(session, name, action).await?;
         output.done(json!({"name": name}), &format!("{done} {name}."))
     };
+
     match command {
         Command::List => {
             let rows = connectors::list(session).await?;
@@ -190,20 +227,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             let warnings = if rows.iter().any(|row| row.warnings > 0) { " warnings" } else { "" };
             output.rows(rows, &format!("name type state running_tasks tasks class owner{warnings}"))
         }
-        Command::Describe { name } => output.print(describe(session, &name).await?, |found| {
-            let error = found
-                .summary
-                .error
-                .as_deref()
-                .map(|error| format!("\n{}\n", printable(error, true)))
-                .unwrap_or_default();
-            format!(
-                "{}\n{}{}{error}",
-                fields(found, "name type class state owner topics"),
-                table(&found.task_details, "id state worker_id"),
-                warnings(&found.task_details)
-            )
-        }),
+        Command::Describe { name } => output.print(describe(session, &name).await?, description_text),
         Command::Plugins => output.rows(connectors::plugins(session).await?, "class type version"),
         Command::Create { file, replace } => {
             let (name, config, initial_state) = read(&file)?;
@@ -251,27 +275,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         Command::Offsets { name } => {
             output.rows(connectors::offsets(session, &name).await?, "partition offset")
         }
-        Command::Reset { name, dry_run } => {
-            let offsets = connectors::offsets(session, &name).await?;
-            if dry_run.stops(
-                output,
-                &offsets,
-                &table(&offsets, "partition offset"),
-                &format!("Remove these offsets of {name}"),
-            )? {
-                return Ok(());
-            }
-            if let Err(error) = connectors::set_offsets(session, &name, None).await {
-                if error.kind != ErrorKind::Invalid
-                    || connectors::describe(session, &name).await?.summary.state == "STOPPED"
-                {
-                    return Err(error);
-                }
-                let message = format!("{name} must be stopped first. Run `ottla connector stop {name}`.");
-                return Err(Error::new(error.kind, message));
-            }
-            output.done(json!({"name": name}), &format!("Reset the offsets of {name}."))
-        }
+        Command::Reset { name, dry_run } => reset_offsets(&name, &dry_run, session, output).await,
         Command::Resume { name } => control(&name, "resume", "Resumed").await,
         Command::Restart { name } => control(&name, "restart", "Restarted").await,
         Command::SetOwner { name, user } => {
@@ -290,6 +294,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             )? {
                 return Ok(());
             }
+
             control(&name, "delete", "Deleted").await?;
             for note in connectors::Capture::leftovers(&connector.config) {
                 warn(note);

@@ -115,21 +115,28 @@ impl Command {
                 "--to stops among the existing records, and --from end skips them all.",
             ));
         }
+
         let mut query = Query::default();
         query.end = self.to;
         query.start = if self.last.is_some() { Position::Newest } else { self.from };
-        (query.limit, query.follow) = (self.last.or(self.count), self.follows());
-        (query.topic, query.partitions) = (topic.to_owned(), self.partition.clone());
-        (query.key, query.filter, query.text) = (self.key.clone(), self.filter.clone(), self.grep.clone());
-        (query.formats, query.uncommitted) = ([self.key_format, self.value_format], self.uncommitted);
-        (query.proto, query.message) =
-            (self.proto.as_deref().map(crate::proto_file::read).transpose()?, self.message.clone());
+        query.limit = self.last.or(self.count);
+        query.follow = self.follows();
+        query.topic = topic.to_owned();
+        query.partitions = self.partition.clone();
+        query.key = self.key.clone();
+        query.filter = self.filter.clone();
+        query.text = self.grep.clone();
+        query.formats = [self.key_format, self.value_format];
+        query.uncommitted = self.uncommitted;
+        query.proto = self.proto.as_deref().map(crate::proto_file::read).transpose()?;
+        query.message = self.message.clone();
         query.key_proto = self.key_proto.as_deref().map(crate::proto_file::read).transpose()?;
         query.key_message = self.key_message.clone();
         Ok(query)
     }
 
-    /// All records of a topic that the command has waited for are new.
+    /// The query for a topic that the command has waited for. All records of such a topic are new, so it is read from
+    /// the start.
     fn query_of_new_topic(&self, topic: &str) -> Result<Query> {
         let mut query = self.query(topic)?;
         (query.start, query.limit) = (Position::Oldest, self.count);
@@ -140,13 +147,15 @@ impl Command {
         self.follow || self.from == Position::End
     }
 
-    /// A page is chosen by timestamp, so it is printed in that order.
+    /// Whether the command reads a bounded number of existing records. Such a page is chosen by timestamp, so it is
+    /// collected and printed in that order.
     fn is_page(&self) -> bool {
         (self.last.is_some() || self.count.is_some_and(|count| count <= 10_000)) && !self.follows()
     }
 }
 
-/// Reading changes nothing, so milliseconds that look like another unit only get a warning.
+/// Parses a position. A timestamp that seems to be in another unit than milliseconds only gets a warning, because
+/// reading changes nothing.
 fn position(text: &str) -> Result<Position> {
     text.parse().or_else(|error: Error| {
         let Some(Ok(ms)) = text.strip_prefix('@').map(str::parse) else { return Err(error) };
@@ -160,19 +169,19 @@ struct ScanPrinter<'a> {
     printer: Printer<'a>,
     export: Option<Export>,
     /// How many more records may be printed.
-    left: usize,
+    remaining: usize,
 }
 
 impl ScanPrinter<'_> {
     fn print(&mut self, scan: &mut Scan, records: &[ConsumerRecord]) -> Result<()> {
         let mut text = String::new();
-        for record in records.iter().take(self.left) {
+        for record in records.iter().take(self.remaining) {
             match &mut self.export {
                 Some(export) => self.printer.push_line(&mut text, &export.line(scan, record)?),
                 None => self.printer.push_record(&mut text, scan.decoder(), record),
             }
         }
-        self.left = self.left.saturating_sub(records.len());
+        self.remaining = self.remaining.saturating_sub(records.len());
         output::write(text.as_bytes())
     }
 }
@@ -184,6 +193,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     if command.format_string.is_some() && output.is_json() {
         return Err(Error::invalid("Choose either --format or -o json."));
     }
+
     let printer = Printer::new(&command, output);
     let limit = command.count.unwrap_or(usize::MAX);
     let deadline = Deadline::after(command.timeout);
@@ -192,7 +202,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         return in_group::run(reader, printer, limit, deadline).await;
     }
     let export = command.export.then(|| Export::new(session));
-    deadline.limit(scan(&command, session, ScanPrinter { printer, export, left: limit })).await
+    deadline.limit(scan(&command, session, ScanPrinter { printer, export, remaining: limit })).await
 }
 
 async fn join(command: &Command, group: &str, session: &Session) -> Result<GroupReader> {
@@ -209,20 +219,27 @@ async fn join(command: &Command, group: &str, session: &Session) -> Result<Group
     GroupReader::join(session, group, &command.topics, &query).await
 }
 
-/// Several topics are read one after the other, or in turns if they are followed.
+/// Prints the topics without a group. Several topics are read one after the other, or in turns if they are followed.
 async fn scan(command: &Command, session: &Session, mut printer: ScanPrinter<'_>) -> Result<()> {
     // Flags that contradict each other are refused before any wait.
     command.query(&command.topics[0])?;
     let mut missing = missing_topics(command, session).await?;
+
+    // Each scan is queued with the trouble that was last reported for it, and the number of its warnings that were printed.
     let mut scans = VecDeque::new();
     for topic in command.topics.iter().filter(|topic| !missing.contains(topic)) {
         scans.push_back((Scan::open(session, command.query(topic)?).await?, None, 0));
     }
-    let mut next_look = Instant::now();
+
+    let mut next_topic_check = Instant::now();
     let (mut page, mut outcome) = (Vec::new(), Ok(()));
     loop {
-        if !missing.is_empty() && printer.left > 0 && (scans.is_empty() || Instant::now() >= next_look) {
-            tokio::time::sleep_until(next_look).await;
+        // Open the awaited topics that have appeared. With nothing else to read, wait for them.
+        if !missing.is_empty()
+            && printer.remaining > 0
+            && (scans.is_empty() || Instant::now() >= next_topic_check)
+        {
+            tokio::time::sleep_until(next_topic_check).await;
             for topic in std::mem::take(&mut missing) {
                 if is_ready(session, topic).await? {
                     scans.push_back((
@@ -234,23 +251,27 @@ async fn scan(command: &Command, session: &Session, mut printer: ScanPrinter<'_>
                     missing.push(topic);
                 }
             }
-            next_look = Instant::now() + TOPIC_INTERVAL;
+            next_topic_check = Instant::now() + TOPIC_INTERVAL;
             if scans.is_empty() {
                 continue;
             }
         }
-        let Some((scan, trouble, told)) = scans.front_mut() else { break };
-        let records = if printer.left > 0 { scan.next().await? } else { None };
-        if std::mem::replace(trouble, scan.trouble()) != *trouble {
+
+        let Some((scan, trouble, warned_count)) = scans.front_mut() else { break };
+        let records = if printer.remaining > 0 { scan.next().await? } else { None };
+        let previous_trouble = std::mem::replace(trouble, scan.trouble());
+        if previous_trouble != *trouble {
             output::warn(trouble.as_deref().unwrap_or("The topic can be read again."));
         }
-        // A topic that is followed has no end at which to warn.
+        // A followed topic has no end at which its warnings could be printed, so they are printed whenever there are
+        // new ones.
         if command.follows() && records.is_some() {
             let warnings = scan.warnings();
-            if std::mem::replace(told, warnings.len()) < warnings.len() {
+            if std::mem::replace(warned_count, warnings.len()) < warnings.len() {
                 warnings.iter().for_each(output::warn);
             }
         }
+
         match records {
             Some(records) if command.is_page() => page.extend(records),
             Some(records) => {
@@ -268,6 +289,7 @@ async fn scan(command: &Command, session: &Session, mut printer: ScanPrinter<'_>
             }
         }
     }
+
     printer.export.and_then(|export| export.warning()).into_iter().for_each(output::warn);
     outcome
 }
@@ -275,19 +297,16 @@ async fn scan(command: &Command, session: &Session, mut printer: ScanPrinter<'_>
 /// Sorts by timestamp, but keeps the order within each partition.
 fn by_time(mut records: Vec<ConsumerRecord>) -> Vec<ConsumerRecord> {
     records.sort_by_key(|record| record.offset);
-    let mut latest = std::collections::HashMap::new();
-    let mut timed: Vec<_> = records
-        .into_iter()
-        .map(|record| {
-            (
-                *latest
-                    .entry(record.partition)
-                    .and_modify(|time| *time = record.timestamp.max(*time))
-                    .or_insert(record.timestamp),
-                record,
-            )
-        })
-        .collect();
+
+    // A record is sorted by the highest timestamp up to it in its partition, which never decreases.
+    let mut latest_by_partition = std::collections::HashMap::new();
+    let mut timed = Vec::with_capacity(records.len());
+    for record in records {
+        let latest = latest_by_partition.entry(record.partition).or_insert(record.timestamp);
+        *latest = record.timestamp.max(*latest);
+        timed.push((*latest, record));
+    }
+
     timed.sort_by_key(|(time, _)| *time);
     timed.into_iter().map(|(_, record)| record).collect()
 }

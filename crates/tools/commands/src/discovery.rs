@@ -5,7 +5,8 @@ use operations::{Error, Need, Result, Service, Session, Target};
 
 use crate::output::warn;
 
-/// A command that requires a service reports its problem as an error instead.
+/// Looks for the services, and prints the problems of that search as warnings. For a required service nothing is
+/// printed, because the command reports the problem as its error.
 pub(crate) async fn discover(session: &mut Session, services: &[Service], need: Need) -> Result<()> {
     session.discover(services, need).await?;
     if need != Need::Required {

@@ -86,6 +86,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                     "The group {name} has no offsets in these partitions yet. `ottla group list` shows the groups."
                 ));
             }
+
             if !dry_run {
                 output.confirm(&format!("\n{}Commit these offsets for {name}?", table(&plan, PLAN)))?;
                 let offsets = plan
@@ -124,6 +125,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                     return Ok(());
                 }
             }
+
             groups::delete(session, &name).await?;
             output.done(json!({"name": name}), &format!("Deleted {name}."))
         }

@@ -3,7 +3,11 @@
 //! [`cluster`], [`connect`], [`security`] and [`status`] parse their own arguments, and exit with 1 for any failure.
 //!
 //! Invariant: standard output carries data only. The exit code of [`run`] is 0 for success, 1 for a failure and 2 for wrong arguments.
-//! `ottla migrate check` exits with 1 for a blocker. `ottla restore` exits with 3 if its result differs from the backed-up cluster.
+//! `ottla migrate check` exits with 1 for a blocker. `ottla restore` exits with 3 if its result differs from the
+//! backed-up cluster.
+//!
+//! Start with [`run`]. Then read `profile`, which turns flags and saved profiles into a connection, and `output`,
+//! which prints tables and JSON. Most other modules implement the command of their name; `topic` is a typical example.
 
 mod acl;
 mod broker;
@@ -74,7 +78,7 @@ pub const NAMES: [&str; 18] = [
     "migrate",
 ];
 
-/// Those of [`NAMES`] that need the feature `services`.
+/// The commands in [`NAMES`] that need the feature `services`.
 const SERVICE_NAMES: [&str; 4] = ["schema", "connector", "console", "proxy"];
 
 /// Whether the feature `services` is on. Flags that need it are hidden without it, and their use is an error.
@@ -168,7 +172,8 @@ pub fn run(arguments: &[String], serve: Serve, review: migrate::Review) -> ExitC
         return ExitCode::FAILURE;
     }
     let cli = Cli::parse_from(["ottla"].into_iter().chain(arguments.iter().map(String::as_str)));
-    // A filter is a tree that may be deep.
+
+    // The command runs on a thread with a large stack, because a record filter is parsed and evaluated recursively.
     #[cfg(feature = "services")]
     let stack_bytes = ksql_language::STACK_BYTES;
     #[cfg(not(feature = "services"))]
@@ -218,6 +223,7 @@ fn dispatch(Cli { command, connection, output }: Cli, serve: Serve, review: migr
     }
 }
 
+/// Runs a command that needs a cluster, after finding the services that the command uses.
 async fn on_cluster(
     command: Command,
     session: &mut Session,
@@ -240,6 +246,7 @@ async fn on_cluster(
         }
         command => command,
     };
+
     if !matches!(&command, Command::Restore(restore) if restore.verify) {
         profile::check_reachable(session.target()).await?;
     }
@@ -247,6 +254,7 @@ async fn on_cluster(
     if handles_records(&command) {
         discovery::discover(session, &[Service::Registry], Need::Optional).await?;
     }
+
     match command {
         Command::Topic(command) => topic::run(command, session, output).await,
         Command::Group(command) => group::run(command, session, output).await,
@@ -301,7 +309,7 @@ mod tests {
     fn the_names_are_those_of_the_commands() {
         Cli::command().debug_assert();
         let names = |command: &clap::Command| {
-            command.get_subcommands().map(|one| one.get_name().to_owned()).collect::<Vec<_>>()
+            command.get_subcommands().map(|subcommand| subcommand.get_name().to_owned()).collect::<Vec<_>>()
         };
         assert_eq!(
             names(&Cli::command()),

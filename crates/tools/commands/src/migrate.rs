@@ -3,7 +3,7 @@
 //! ```text
 //!  survey: reads the cluster ─► rules: facts to findings, with the node's own checks ─► text or JSON
 //! ```
-//! Invariant: it sends only requests that describe, and a part that is refused becomes a finding instead of an error.
+//! Invariant: the check sends only read-only requests, and a refused request becomes a finding instead of an error.
 
 mod new_broker;
 mod report;
@@ -19,25 +19,26 @@ use operations::{Error, Result, Session};
 use crate::io_error;
 use crate::output::Output;
 
-/// Applies the rules of a node's start to its settings. The caller provides it: the node is above this crate.
+/// Checks a node's settings as its start would. The caller provides this function, because the node is in a higher
+/// layer.
 pub type Review = fn(Properties, Origin) -> NodeReview;
 
 /// Where a node's settings come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Its file, on its own machine.
+    /// The node's properties file, read on the node's own machine.
     File,
-    /// DescribeConfigs. The values that the broker withholds are empty.
+    /// A DescribeConfigs response. The values that the broker withholds are empty.
     Described,
 }
 
-/// What a start with some settings would do.
+/// What would happen if a node were started with given settings.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct NodeReview {
-    /// The errors that stop it.
+    /// The errors that would stop the start.
     pub refusals: Vec<String>,
-    /// What it warns of or ignores.
+    /// The settings that the node would warn of or ignore.
     pub differences: Vec<String>,
 }
 

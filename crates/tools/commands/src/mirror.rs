@@ -155,7 +155,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             let all = mirrors::list(admin).await?;
             let rows: Vec<_> = all.iter().map(Status::describe).collect();
             let text =
-                rows.iter().map(|row| describe(row, partitions)).reduce(|one, next| one + "\n" + &next);
+                rows.iter().map(|row| describe(row, partitions)).reduce(|text, next| text + "\n" + &next);
             output.print(rows, |_| text.unwrap_or_else(|| "This cluster has no mirrors.\n".to_owned()))?;
             return all.iter().try_for_each(check);
         }
@@ -175,6 +175,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                 confirm_quarantine(&diverged, rejoin.topic_count(), output)?;
                 return show_quarantine(&diverged, &mirror.rejoin(rejoin).await?, output);
             }
+
             if truncate || accept_loss {
                 let problems = mirror.status().await?.select(scope.topics.as_deref())?.problems();
                 let question = if truncate {
@@ -187,25 +188,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             scope.act(admin, Action::Resume { truncate, accept_loss }).await?
         }
         Command::Promote(scope) => promote(&scope, admin).await?,
-        Command::Failover { scope, dry_run } => {
-            let mut status = scope.mirror(admin).status().await?.select(scope.topics.as_deref())?;
-            if !dry_run {
-                output.confirm(&format!(
-                    "{}Make {} topics writable, without waiting for the source?",
-                    losses(&status),
-                    status.mirror.topics.len()
-                ))?;
-                let mut problems = std::collections::BTreeSet::from_iter(status.problems());
-                status = scope.act(admin, Action::Failover).await?;
-                problems.extend(status.mirror.problems);
-                status.mirror.problems = problems.into_iter().collect();
-            }
-            let mut result = json!(status.describe());
-            result["losses"] = json!(status.losses());
-            return output.print(result, |_| {
-                losses(&status) + if dry_run { "" } else { "The topics are writable.\n" }
-            });
-        }
+        Command::Failover { scope, dry_run } => return fail_over(&scope, dry_run, admin, output).await,
         Command::Reverse { scope, source, dry_run } => {
             let mirror = scope.mirror(admin);
             let reversal = mirror.plan_reversal(source.settings()?, scope.topics.as_deref()).await?;
@@ -223,8 +206,30 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             return output.done(json!({"deleted": name}), &format!("Deleted the mirror {name}."));
         }
     };
+
     show_briefly(&status, output)?;
     check(&status).map_err(after_change)
+}
+
+async fn fail_over(scope: &Scope, dry_run: bool, admin: &client::Admin, output: &Output) -> Result<()> {
+    let mut status = scope.mirror(admin).status().await?.select(scope.topics.as_deref())?;
+    if !dry_run {
+        output.confirm(&format!(
+            "{}Make {} topics writable, without waiting for the source?",
+            losses(&status),
+            status.mirror.topics.len()
+        ))?;
+
+        // The result keeps the problems from before the failover too.
+        let mut problems = std::collections::BTreeSet::from_iter(status.problems());
+        status = scope.act(admin, Action::Failover).await?;
+        problems.extend(status.mirror.problems);
+        status.mirror.problems = problems.into_iter().collect();
+    }
+
+    let mut result = json!(status.describe());
+    result["losses"] = json!(status.losses());
+    output.print(result, |_| losses(&status) + if dry_run { "" } else { "The topics are writable.\n" })
 }
 
 /// Names what a reversal leaves out, and what it copies besides the reversed topics.
@@ -250,7 +255,7 @@ fn warn_of_scope(reversal: &Reversal) {
     }
 }
 
-/// Tells a mirror's problems apart from a refusal, which changes nothing.
+/// Marks an error as a problem found after the change was made, so that the user does not take it for a refusal.
 fn after_change(error: Error) -> Error {
     Error::new(error.kind, format!("The command has taken effect. {}", error.message))
 }
@@ -267,6 +272,7 @@ async fn update_settings(mirror: &Mirror<'_>, settings: Properties) -> Result<St
 async fn promote(scope: &Scope, admin: &client::Admin) -> Result<Status> {
     let before = scope.mirror(admin).status().await?;
     let after = scope.act(admin, Action::Promote).await?;
+
     let is_failed_over = |status: &Status, name: &str| {
         let stop = status.mirror.topics.get(name).and_then(|topic| topic.stored.stop.as_ref());
         stop.is_some_and(|stop| !stop.is_planned)
@@ -320,7 +326,8 @@ fn check(status: &Status) -> Result<()> {
     }
 }
 
-/// Prints the status after a command. As text, long lists in its notes are cut, so that they do not bury the others.
+/// Prints the status after a command. In the text output, long lists within a note are cut, so that they do not bury
+/// the other notes.
 fn show_briefly(status: &Status, output: &Output) -> Result<()> {
     const NOTE_BYTES: usize = 200;
     let mut brief = status.describe();
@@ -350,6 +357,7 @@ fn sentences(status: &Description) -> String {
         + &lines("problem: ", &status.problems)
 }
 
+/// Describes what a failover loses, or would lose.
 fn losses(status: &Status) -> String {
     let rows = status.losses();
     let mut text = lines("problem: ", &status.mirror.problems);
@@ -362,6 +370,7 @@ fn losses(status: &Status) -> String {
     if rows.is_empty() {
         return text + "The source has no further records in these topics.\n";
     }
+
     let is_exact = rows.iter().all(|row| row.is_exact);
     let aborted = aborted(rows.iter().map(|row| row.aborted_from));
     text += &table(
@@ -376,7 +385,8 @@ fn losses(status: &Status) -> String {
         + &inexact_state(status)
 }
 
-/// A changelog and the offsets of its input are copied at different times.
+/// Warns that stream state may be inexact after a failover, because a changelog and the offsets of its input are
+/// copied at different times.
 fn inexact_state(status: &Status) -> String {
     let changelogs: Vec<_> =
         status.mirror.topics.keys().filter(|name| name.ends_with("-changelog")).cloned().collect();
@@ -390,7 +400,7 @@ fn inexact_state(status: &Status) -> String {
     )
 }
 
-/// Joins the first names.
+/// Joins up to 20 names with commas, and counts the rest.
 fn listed(names: &[String]) -> String {
     const NAMED_MAX: usize = 20;
     let (named, others) = names.split_at(names.len().min(NAMED_MAX));

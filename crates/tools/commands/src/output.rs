@@ -29,7 +29,8 @@ pub(crate) struct DryRun {
 }
 
 impl DryRun {
-    /// Whether the effect will be shown. If not, a command must not depend on the permissions and brokers that describe it.
+    /// Whether the effect will be shown, in a dry run or in a question. If not, a command must not look the effect up,
+    /// which could need further permissions and brokers.
     pub(crate) fn needs_effect(&self, output: &Output) -> bool {
         self.dry_run || !output.is_confirmed()
     }
@@ -50,7 +51,8 @@ impl DryRun {
         Ok(self.dry_run)
     }
 
-    /// Like [`Self::shows`], but otherwise it asks for confirmation.
+    /// Like [`Self::shows`], but asks for confirmation if this is not a dry run. Returns whether the command must stop
+    /// without a change.
     pub(crate) fn stops(
         &self,
         output: &Output,
@@ -142,7 +144,7 @@ fn heading(field: &str) -> String {
     field.to_uppercase().replace('_', "-")
 }
 
-/// Formats these fields of an array's objects. `fields` is separated by spaces.
+/// Formats an array of objects as a table. `fields` names the columns, separated by spaces.
 pub(crate) fn table(rows: &impl Serialize, fields: &str) -> String {
     json_table(&json!(rows), fields)
 }
@@ -209,12 +211,12 @@ impl Output {
         self.print(rows, |rows| table(rows, fields))
     }
 
-    /// Reports a change.
+    /// Reports a finished change: `result` as JSON, or `sentence` as text.
     pub(crate) fn done(&self, result: impl Serialize, sentence: &str) -> Result<()> {
         self.print(result, |_| format!("{}\n", printable(sentence, false)))
     }
 
-    /// Asks on a terminal. A script must pass `--yes`.
+    /// Asks for confirmation on a terminal, and fails unless it is given. A script must pass `--yes`.
     pub(crate) fn confirm(&self, question: &str) -> Result<()> {
         if self.yes {
             return Ok(());
@@ -222,6 +224,7 @@ impl Output {
         if !std::io::stdin().is_terminal() {
             return Err(Error::invalid(format!("{question} Pass --yes to confirm.")));
         }
+
         eprint!("{} [y/N] ", printable(question, true));
         let mut answer = String::new();
         let is_yes = std::io::stdin().read_line(&mut answer).is_ok()

@@ -23,7 +23,7 @@ use tokio::time::MissedTickBehavior;
 use crate::output::{DryRun, Output, counted, first_records, warn};
 use input::{Batch, Input};
 
-/// The arguments with which the input cannot be whole records.
+/// The arguments that make the input bare values, and so conflict with the flags for copying whole records.
 const NOT_COPIES: [&str; 3] = ["value", "tombstone", "key_separator"];
 
 #[derive(Args)]
@@ -121,7 +121,7 @@ struct EncodingFlags {
 
 /// Parses `NAME=VALUE`, `NAME:VALUE` as rpk has it, or `NAME` as kcat has it.
 fn header(text: &str) -> Result<(String, Option<String>), String> {
-    // An equals sign may be part of a URL, or the padding of Base64.
+    // An equals sign does not end the name if it is part of a URL, or the padding of Base64.
     let ends_at_colon = text
         .split_once('=')
         .is_none_or(|(name, value)| name.contains("://") || name.contains(':') && ["", "="].contains(&value));
@@ -144,16 +144,22 @@ impl Command {
     fn options(&self) -> Result<WriteOptions> {
         let (mut options, flags) = (WriteOptions::default(), &self.encoding);
         let [keys, values] = &mut options.choices;
-        (keys.format, keys.schema_id) = (flags.key_format, flags.key_schema_id);
-        (keys.subject, keys.message) = (flags.key_subject.clone(), flags.key_message.clone());
-        (values.format, values.schema_id) = (flags.value_format, flags.schema_id);
-        (values.subject, values.message) = (flags.subject.clone(), flags.message.clone());
+        keys.format = flags.key_format;
+        keys.schema_id = flags.key_schema_id;
+        keys.subject = flags.key_subject.clone();
+        keys.message = flags.key_message.clone();
+        values.format = flags.value_format;
+        values.schema_id = flags.schema_id;
+        values.subject = flags.subject.clone();
+        values.message = flags.message.clone();
         keys.proto = flags.key_proto.as_deref().map(crate::proto_file::read).transpose()?;
         values.proto = flags.proto.as_deref().map(crate::proto_file::read).transpose()?;
-        (keys.is_avro_json, values.is_avro_json) = (flags.avro_json, flags.avro_json);
+        keys.is_avro_json = flags.avro_json;
+        values.is_avro_json = flags.avro_json;
         if flags.avro_json && values.format == Format::Auto {
             values.format = Format::Registry;
         }
+
         options.adds_versions = self.add_versions;
         options.deleted_key = self.key.clone().filter(|_| self.tombstone);
         options.headers = self
@@ -164,12 +170,15 @@ impl Command {
                 value: value.clone().map(Into::into),
             })
             .collect();
-        (options.key, options.partition, options.partitioner) =
-            (self.key.clone(), self.partition, self.partitioner);
-        (options.timestamps, options.raw, options.is_dry_run) =
-            (self.timestamps, self.raw, self.dry_run.dry_run);
+        options.key = self.key.clone();
+        options.partition = self.partition;
+        options.partitioner = self.partitioner;
+        options.timestamps = self.timestamps;
+        options.raw = self.raw;
+        options.is_dry_run = self.dry_run.dry_run;
         options.is_compressed = self.compression != CompressionType::None;
-        // With the broker's default configs, retention would delete the state of a service.
+        // An internal topic is never created here: with the broker's default configs, retention would delete the state
+        // of a service.
         options.creates_topic = operations::topics::check_not_internal(&self.topic).is_ok();
         Ok(options)
     }
@@ -294,6 +303,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     for (name, _) in command.header.iter().filter(|(name, _)| name.contains(':')) {
         warn(format!("The header's name is '{name}', because the equals sign ends it."));
     }
+
     let files = command.file.read()?;
     #[cfg(feature = "services")]
     if matches!(command.encoding.value_format, Format::Auto | Format::Registry) {
@@ -303,6 +313,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     let destination = Destination::open(session, topic, options.clone()).await.map_err(with_remedy(topic))?;
     let mut encoder = Encoder::new(&command, destination);
     encoder.warn_of_new_notes();
+
     let mut source = if command.tombstone || command.value.is_some() {
         Source::Whole(Chunk::Argument)
     } else if !files.is_empty() {
@@ -313,13 +324,16 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     if command.dry_run.dry_run {
         return preview(encoder, source, output);
     }
+
     let first = source.next()?.expect("every source has a chunk");
     if !encoder.destination.exists() {
-        // The partitions of the records are known only once the topic exists, so they are encoded twice.
+        // The first chunk is encoded twice: now, so that invalid input creates no topic, and again once the topic's
+        // partitions are known.
         encoder.records(first.clone())?;
         let created = Destination::create(session, topic, options).await.map_err(with_remedy(topic))?;
         encoder = Encoder::new(&command, created);
     }
+
     let watch = TopicWatch::start(session, topic).await?;
     tokio::spawn(
         watch.clone().report_changes(|trouble| warn(trouble.unwrap_or("The topic can be written again."))),
@@ -329,6 +343,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             Some(trouble) => error.at(trouble.split('.').next().unwrap_or_default()),
             None => error,
         })?;
+
     match last.filter(|_| count == 1) {
         Some(at) => output.done(
             json!({"records": 1, "partition": at.partition.partition.0, "offset": at.offset.0}),
@@ -360,7 +375,7 @@ fn preview(mut encoder: Encoder<'_>, mut source: Source, output: &Output) -> Res
     command.dry_run.shows(output, &preview, &first_records(&preview.first), &effect).map(drop)
 }
 
-/// Returns the number of records, and where the last one is.
+/// Sends all chunks. Returns the number of records, and the partition and offset of the last record.
 async fn write(
     mut encoder: Encoder<'_>,
     first: Chunk,
@@ -375,6 +390,7 @@ async fn write(
     while let Some(chunk) = next {
         let records = writer.or_fail(encoder.records(chunk)).await?;
         encoder.warn_of_new_notes();
+
         let bar = shows_progress.then(|| terminal::progress::bar(records.len() as u64, "records"));
         for record in records {
             if let Some(pace) = &mut pace {
@@ -388,6 +404,7 @@ async fn write(
         if let Some(bar) = bar {
             bar.finish_and_clear();
         }
+
         next = writer.or_fail(source.next()).await?;
     }
     writer.finish().await

@@ -66,7 +66,7 @@ pub(crate) struct Connection {
 /// The settings of the chosen cluster.
 struct Chosen {
     properties: Properties,
-    /// The profile that they come from, if the user did not name it.
+    /// The name of the default profile, if the settings come from it without the user having named it.
     default_profile: Option<String>,
 }
 
@@ -113,6 +113,7 @@ fn read(path: &Path) -> Result<Properties> {
         .map_err(|error| Error::invalid(error.to_string()).at(path.display()))
 }
 
+/// Replaces a file atomically, readable by its owner only.
 fn save(path: &Path, text: &str) -> Result<()> {
     let temporary = path.with_extension("tmp");
     let write = || {
@@ -149,6 +150,7 @@ pub(crate) fn target(arguments: &Arguments, console: &mut Console) -> Result<Tar
     let Chosen { mut properties, default_profile } =
         Connection::parse(flags).and_then(|connection| connection.choose()).map_err(failure)?;
     let target = Target::take(&mut properties).map_err(failure)?;
+
     if let Some(name) = default_profile {
         let servers = target.kafka().bootstrap_servers.join(",");
         console.error(format_args!(
@@ -167,7 +169,7 @@ pub struct SqlConnection(Vec<String>);
 
 #[cfg(feature = "services")]
 impl SqlConnection {
-    /// Takes them out of arguments in which each flag has a value.
+    /// Removes the connection flags from `arguments`, in which every flag must have a value.
     pub fn take(arguments: &mut Vec<String>) -> Self {
         const NAMES: [&str; 7] =
             ["-b", "--bootstrap-server", "--profile", "--command-config", "--sql-url", "-X", "--set"];
@@ -175,7 +177,9 @@ impl SqlConnection {
         while let Some(word) = rest.next() {
             let value = (word.starts_with('-') && !word.contains('=')).then(|| rest.next()).flatten();
             let is_own = word.split('=').next().is_some_and(|name| NAMES.contains(&name));
-            if is_own { &mut flags } else { &mut *arguments }.extend([word].into_iter().chain(value));
+            let destination = if is_own { &mut flags } else { &mut *arguments };
+            destination.push(word);
+            destination.extend(value);
         }
         Self(flags)
     }
@@ -188,6 +192,7 @@ impl SqlConnection {
         if given.is_some() && self.0.is_empty() {
             return Ok(given);
         }
+
         let Chosen { properties, default_profile } = Connection::parse(self.0)?.choose()?;
         let mut properties = operations::resolve_providers(&properties)?;
         properties.extend(given.map(|url| (Service::Sql.setting().to_owned(), url)));
@@ -210,6 +215,7 @@ impl SqlConnection {
                 target.kafka().bootstrap_servers.join(",")
             )));
         };
+
         if let Some(login) = properties
             .get("basic.auth.user.info")
             .and_then(|info| info.split_once(':'))
@@ -249,6 +255,7 @@ impl Connection {
                 .filter_map(|(name, value)| Some((name.to_owned(), value.clone()?))),
         );
         properties.extend(self.settings.clone());
+
         if let Some(servers) = properties.get_mut(SERVERS) {
             let lacks_port = |host: &str| !host.is_empty() && !host.contains(':') || host.ends_with(']');
             let with_port =
@@ -265,6 +272,7 @@ impl Connection {
         let profile = self.profile.as_ref().or(default_profile.as_ref());
         let mut properties = profile.map(|name| read(&existing(name)?)).transpose()?.unwrap_or_default();
         properties.extend(given);
+
         if !properties.contains_key(SERVERS)
             && let Some(servers) = crate::cluster::servers_in_place_of(LOCAL_SERVERS)
         {
@@ -280,7 +288,8 @@ impl Connection {
         Ok(target)
     }
 
-    /// In the file of a server, `ssl.*` is for its HTTPS listener. So those of the connection get the prefix `client.`.
+    /// Returns the settings of the console or the proxy: those of `file`, overridden by the connection's. A server's
+    /// `ssl.*` settings are for its HTTPS listener, so those of the connection get the prefix `client.`.
     #[cfg(feature = "services")]
     pub(crate) fn for_server(&self, file: Option<&Path>, services: &[Service]) -> Result<Properties> {
         let connection = if file.is_some() && self.profile.is_none() {
@@ -290,12 +299,11 @@ impl Connection {
             discovery::add_urls(&mut properties, services, Need::ForUsers)?;
             properties
         };
+
         let is_explicit = |name: &String| self.settings.iter().any(|(given, _)| given == name);
         let connection = connection.into_iter().map(|(name, value)| {
-            (
-                if name.starts_with("ssl.") && !is_explicit(&name) { format!("client.{name}") } else { name },
-                value,
-            )
+            let needs_prefix = name.starts_with("ssl.") && !is_explicit(&name);
+            (if needs_prefix { format!("client.{name}") } else { name }, value)
         });
         Ok(file.map(read).transpose()?.unwrap_or_default().into_iter().chain(connection).collect())
     }
@@ -313,10 +321,12 @@ pub(crate) async fn check_reachable(target: &Target) -> Result<()> {
                 .is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
         })
     };
-    // A local node may have been started by the line before.
+
+    // A script may have started a local node just before this command, so such a node gets 2 s to begin listening.
     for _ in (0..40).take_while(|_| is_local && servers.iter().all(refuses)) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+
     if servers.iter().all(refuses) {
         let message = format!(
             "{} refuses connections. Start a node with `ottla`, or choose a cluster with --bootstrap-server or --profile.",
@@ -347,11 +357,12 @@ pub(crate) fn run(command: Command, connection: &Connection, output: &Output) ->
             let path = path(&name)?;
             let mut all = if path.exists() { read(&path)? } else { Properties::new() };
             for (setting, value) in connection.given()? {
-                // The profile is used from other directories.
+                // Paths are made absolute, because the profile is used from other directories too.
                 let file =
                     if setting.ends_with(".location") { std::fs::canonicalize(&value).ok() } else { None };
                 all.insert(setting, file.map_or(value, |file| file.display().to_string()));
             }
+
             let mut unknown = all.clone();
             Target::take(&mut unknown)?;
             unknown.keys().for_each(|name| eprintln!("ottla: the setting {name} has no effect here"));

@@ -29,6 +29,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     if !dry_run {
         output.confirm(&format!("Redrive the dead letters of {group} from {topic}? Every group that reads their topics receives them again."))?;
     }
+
     let result = dead_letter_redrive::redrive(session, &group, &topic, dry_run).await?;
     let failed = result.failed.len();
     output.print(result, |result| {
@@ -45,6 +46,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
         text
     })?;
+
     match failed {
         0 => Ok(()),
         count => Err(Error::invalid(format!("Dead letters in {topic} that cannot be redriven: {count}."))),

@@ -13,7 +13,8 @@ use terminal::progress::format_bytes;
 
 use crate::output::{Output, lines, offsets, printable, table};
 
-/// The exit code of a restore that brought back all that the store has, which is less than the cluster had.
+/// The exit code of a restore that brought back everything in the store, but whose result differs from the backed-up
+/// cluster.
 const EXIT_DIFFERENT: i32 = 3;
 
 #[derive(Args)]
@@ -51,7 +52,8 @@ fn topic_id(text: &str) -> Result<TopicId, String> {
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let (settings, backup_interval_ms) = settings(&command)?;
     settings.warnings.iter().for_each(|warning| eprintln!("warning: {}", printable(warning, false)));
-    // Opening the store would create it.
+
+    // A directory is checked first, because opening the store would create a missing one.
     if let Backend::Directory(root) = &settings.backend {
         let root = PathBuf::from(root);
         std::fs::metadata(&root).map_err(crate::io_error(&root))?;
@@ -59,6 +61,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     let store = ObjectStorage::open(&settings, tokio::runtime::Handle::current())
         .map_err(|error| Error::invalid(error.to_string()))?;
     let progress = |step: &str| eprintln!("{}", printable(step, false));
+
     if let Some(topic) = &command.skip_lost {
         return skip_lost(topic, command.dry_run, (&store, &settings), session, output).await;
     }
@@ -72,6 +75,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         };
         return output.print(json!({"claimed": is_new}), |_| text.to_owned());
     }
+
     let cluster = (!command.verify).then_some(session);
     let plan = match &command.topic {
         Some(name) => Restore::plan_deleted_topic(session, store, &settings, name, command.from).await?,
@@ -80,6 +84,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     if command.dry_run {
         return output.print(plan.preview(), describe);
     }
+
     let (report, verdict) = if command.verify {
         (plan.verify(progress).await?, "A restore would be incomplete")
     } else {
@@ -88,6 +93,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
         (plan.execute(session, progress).await?, "The restore is incomplete")
     };
+
     let problems = report.problems.len();
     let differences = report.differences.len();
     output.print(report, describe)?;
@@ -117,6 +123,7 @@ async fn skip_lost(
             .confirm(&format!("{}. Consumers will never get these records. Skip them?", lines.join("; ")))?;
         LostOffsets::skip(&lost, session.admin().await?, store, settings).await?;
     }
+
     let (field, verb) = if is_dry_run { ("lost", "are lost") } else { ("skipped", "are skipped") };
     let text: String = lines.iter().map(|line| format!("{line} {verb}.\n")).collect();
     let text = if lines.is_empty() { "The leaders know of no lost offsets.\n".to_owned() } else { text };
@@ -153,6 +160,7 @@ fn describe(report: &Report) -> String {
         "Topics: {}. Groups: {}. ACLs: {}. Quotas: {}.\n\n",
         report.topics, report.groups, report.acls, report.quotas
     );
+
     let rows = report.partitions.iter().map(|partition| {
         let mut row = json!(partition);
         row["offsets"] = offsets(partition.start, partition.end).into();

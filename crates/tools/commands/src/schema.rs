@@ -62,7 +62,7 @@ fn reference(text: &str) -> Result<Json, &'static str> {
 }
 
 impl Schema {
-    /// Returns its type and text.
+    /// Returns the schema's type and text.
     fn read(&self) -> Result<(String, String)> {
         let text = terminal::configuration::read_text(&self.file).map_err(io_error(&self.file))?;
         // Avro schemas are often saved as .json too.
@@ -89,7 +89,7 @@ impl Schema {
     }
 }
 
-/// The registry accepts checks and settings for any name, also a misspelled one.
+/// Warns if a subject does not exist. The registry accepts checks and settings for any name, even a misspelled one.
 async fn warn_if_unknown(session: &Session, subject: &str) {
     if schemas::get(session, subject, None).await.is_err_and(|error| error.kind == ErrorKind::NotFound) {
         crate::output::warn(format!("The subject {subject} has no versions."));

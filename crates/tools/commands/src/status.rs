@@ -21,7 +21,8 @@ use tokio::time::timeout;
 use crate::output::printable;
 use crate::profile::{self, PROFILE, SETTING};
 
-/// `ottla status`. Its exit code is that of the cluster's health, because rolling restarts wait for it.
+/// The definition of `ottla status`. The exit code reflects the cluster's health, because rolling restarts wait for
+/// it.
 const TOOL: Tool = Tool {
     name: "status",
     about: "Lists the problems of a cluster and its pipelines, causes first; exits with 0 if the brokers are healthy.",
@@ -41,7 +42,7 @@ const TOOL: Tool = Tool {
 /// The maximum number of under-replicated partitions, of warnings, and of subjects on one line.
 const ROWS: usize = 10;
 /// After this timeout, the summary shows what has been gathered so far.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node as its line shows it.
 #[derive(Debug)]
@@ -52,7 +53,7 @@ pub(crate) struct Node {
     pub(crate) process: Option<String>,
 }
 
-/// What is shown.
+/// Everything that the summary shows.
 #[derive(Debug)]
 struct Facts {
     nodes: Vec<Node>,
@@ -75,15 +76,18 @@ fn show(arguments: &Arguments, console: &mut Console) -> Result<()> {
         Some("json") => true,
         Some(other) => return usage(format!("The output is text or json, not '{other}'.")),
     };
+
     let session = Session::new(profile::target(arguments, console)?);
     let status = block_on(async {
         reach(&mut session.target().kafka().clone(), console).await?;
         status::check(&session, Services::Discovered).await.map_err(|error| Failure::Error(error.message))
     })?;
+
     let facts = Facts::new(Vec::new(), status);
     let text = if is_json { format!("{:#}", facts.to_json()) } else { facts.draw() };
     console.line(format_args!("{}", text.trim_end()));
     console.flush();
+
     let fails_for_pipeline = arguments.has("all") && facts.findings().any(Finding::is_problem);
     if facts.status.is_cluster_healthy == Some(true) && !fails_for_pipeline {
         Ok(())
@@ -95,7 +99,7 @@ fn show(arguments: &Arguments, console: &mut Console) -> Result<()> {
 /// Queries the brokers and renders the summary for these nodes.
 pub(crate) async fn draw(admin: &Admin, nodes: Vec<Node>) -> String {
     let mut status = Status::default();
-    if !matches!(timeout(PATIENCE, status::check_cluster(admin, &mut status)).await, Ok(Ok(()))) {
+    if !matches!(timeout(CHECK_TIMEOUT, status::check_cluster(admin, &mut status)).await, Ok(Ok(()))) {
         status.judge_cluster();
     }
     Facts::new(nodes, status).draw()
@@ -119,8 +123,8 @@ fn duration(ms: i64) -> String {
     }
 }
 
-fn counted(count: usize, one: &str, several: &str) -> String {
-    format!("{count} {}", if count == 1 { one } else { several })
+fn counted(count: usize, singular: &str, plural: &str) -> String {
+    format!("{count} {}", if count == 1 { singular } else { plural })
 }
 
 fn names<'a>(subjects: impl IntoIterator<Item = &'a Subject>) -> String {
@@ -132,7 +136,7 @@ fn names<'a>(subjects: impl IntoIterator<Item = &'a Subject>) -> String {
 }
 
 fn finding_lines(finding: &Finding) -> Vec<String> {
-    // Scripts look for the notes of brokers under this word.
+    // A broker's warning is labelled `note`, because scripts look for that word.
     let is_note = finding.subject.kind == Kind::Broker && !finding.is_problem();
     let label = if is_note { "note" } else { finding.severity.name() };
     let mut lines =
@@ -150,9 +154,9 @@ impl Facts {
     fn new(mut nodes: Vec<Node>, mut status: Status) -> Self {
         let cluster = std::mem::take(&mut status.cluster);
         if nodes.is_empty() {
-            nodes.extend(cluster.brokers.iter().map(|one| Node {
-                id: one.id,
-                address: one.address(),
+            nodes.extend(cluster.brokers.iter().map(|broker| Node {
+                id: broker.id,
+                address: broker.address(),
                 process: None,
             }));
         }
@@ -171,21 +175,25 @@ impl Facts {
         json
     }
 
-    /// Returns the first line. It begins with `healthy:` only if no problem is listed.
+    /// Returns the summary's first line, which begins with `healthy:` only if no problem is listed.
     fn verdict(&self) -> String {
-        let (of_cluster, others): (Vec<_>, Vec<_>) =
-            self.findings().filter(|one| one.is_problem()).partition(|one| one.makes_cluster_unhealthy());
+        let (of_cluster, others): (Vec<_>, Vec<_>) = self
+            .findings()
+            .filter(|finding| finding.is_problem())
+            .partition(|finding| finding.makes_cluster_unhealthy());
         let (unchecked, others): (Vec<_>, Vec<_>) =
-            others.into_iter().partition(|one| one.code == Code::ServiceUnchecked);
+            others.into_iter().partition(|finding| finding.code == Code::ServiceUnchecked);
+
         let mut remarks = Vec::new();
         if !others.is_empty() {
             remarks.push(counted(others.len(), "PROBLEM", "PROBLEMS"));
         }
         if !unchecked.is_empty() {
-            remarks.push(format!("{} NOT CHECKED", names(unchecked.iter().map(|one| &one.subject))));
+            remarks.push(format!("{} NOT CHECKED", names(unchecked.iter().map(|finding| &finding.subject))));
         }
         let remarks = remarks.join(", and ");
         let more = if remarks.is_empty() { String::new() } else { format!("; also {remarks}") };
+
         match (self.status.is_cluster_healthy, &self.cluster.quorum) {
             (Some(true), Some(quorum)) => {
                 let count = self.cluster.partitions().count();
@@ -201,14 +209,15 @@ impl Facts {
             (None, _) => format!("unknown: this login may not check the brokers{more}"),
             _ => format!(
                 "NOT healthy: {}{more}",
-                Vec::from_iter(of_cluster.iter().map(|one| one.sentence())).join("; ")
+                Vec::from_iter(of_cluster.iter().map(|finding| finding.sentence())).join("; ")
             ),
         }
     }
 
     /// Returns the lines about the findings, and about what was checked.
     fn report(&self) -> Vec<String> {
-        // Those of brokers are bounded at their source.
+        // Only the warnings of pipelines are cut to `ROWS`. The findings about brokers are already limited where they
+        // are made.
         let is_limited = |finding: &&Finding| !finding.is_problem() && finding.subject.kind != Kind::Broker;
         let (warnings, others): (Vec<_>, Vec<_>) = self.findings().partition(is_limited);
         let shown = others.into_iter().chain(warnings.iter().copied().take(ROWS));
@@ -217,6 +226,7 @@ impl Facts {
             lines.push(format!("… and {} more warnings, which --output json lists", warnings.len() - ROWS));
         }
         lines.extend(self.status.notes.iter().map(|note| format!("note: {note}")));
+
         let parts = &self.status.report.parts;
         let kinds = [(Kind::Connector, "connectors"), (Kind::Query, "queries"), (Kind::View, "views")];
         let counts = kinds.into_iter().filter_map(|(kind, plural)| {
@@ -233,6 +243,7 @@ impl Facts {
     fn draw(&self) -> String {
         let lines = [self.verdict()].into_iter().chain(self.report());
         let mut text = String::from_iter(lines.map(|line| format!("{}\n", printable(&line, false))));
+
         let has_processes = self.nodes.iter().any(|node| node.process.is_some());
         let process = |text: &str| if has_processes { format!("{text:<10}") } else { String::new() };
         let _ = writeln!(
@@ -255,19 +266,20 @@ impl Facts {
                 holds.saturating_sub(leads)
             );
         }
-        let behind: Vec<String> = self.behind().collect();
-        if !behind.is_empty() {
+
+        let under_replicated: Vec<String> = self.under_replicated().collect();
+        if !under_replicated.is_empty() {
             text.push('\n');
         }
-        behind.iter().take(ROWS).for_each(|row| text.push_str(row));
-        if behind.len() > ROWS {
-            let _ = writeln!(text, "  … and {} more", behind.len() - ROWS);
+        under_replicated.iter().take(ROWS).for_each(|row| text.push_str(row));
+        if under_replicated.len() > ROWS {
+            let _ = writeln!(text, "  … and {} more", under_replicated.len() - ROWS);
         }
         text
     }
 
     /// Returns a line for each under-replicated partition, those of internal topics last.
-    fn behind(&self) -> impl Iterator<Item = String> {
+    fn under_replicated(&self) -> impl Iterator<Item = String> {
         let mut topics: Vec<_> = self.cluster.topics.iter().collect();
         topics.sort_by_key(|topic| topic.internal);
         topics.into_iter().flat_map(|topic| {
@@ -279,8 +291,8 @@ impl Facts {
                 let is_alive = |id: &NodeId| self.cluster.alive.as_ref().is_some_and(|all| all.contains(id));
                 let missing = row.replicas.iter().filter(|id| !row.isr.contains(id)).map(|id| {
                     match (row.leader.and_then(size), size(*id)) {
-                        (Some(whole), Some(part)) => {
-                            format!("{id} is {} bytes behind", (whole - part).max(0))
+                        (Some(leader_size), Some(follower_size)) => {
+                            format!("{id} is {} bytes behind", (leader_size - follower_size).max(0))
                         }
                         _ if !is_alive(id) => format!("{id} is away"),
                         (_, None) if row.offline_replicas.contains(id) => {

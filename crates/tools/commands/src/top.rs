@@ -14,9 +14,9 @@ use crate::output::{self, Output, printable};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const ROWS_DEFAULT: usize = 20;
-/// The title, an empty line, the headings, and the line of the cursor.
+/// The lines of a frame that are not rows: the title, an empty line, the headings, and the line of the cursor.
 const FRAME_LINES: usize = 4;
-/// In a terminal, a name gets at most this part of the width, so that numbers stay visible.
+/// In a terminal, a name gets at most the width divided by this number, so that the numeric columns stay visible.
 const NAME_WIDTH_DIVISOR: usize = 4;
 const NAMES: [&str; 4] = ["user", "client_id", "address", "topic"];
 const CLIENT_COLUMNS: &str =
@@ -77,12 +77,14 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             command.sort.name()
         )));
     }
+
     let activity = activity::measure(session).await?;
     if output.is_json() || command.once || !std::io::stdout().is_terminal() {
         let rows = command.rows(&activity, ROWS_DEFAULT);
         let text = format!("{}{}", table(&rows, command.columns(), usize::MAX), unmeasured(&activity));
         return output.print(json!({command.noun(): rows, "not_measured": activity.not_measured}), |_| text);
     }
+
     let mut measured = Ok(activity);
     loop {
         output::write(command.frame(&measured).as_bytes())?;
@@ -130,7 +132,7 @@ impl Command {
         };
         let field = self.sort.field();
         let value = |row: &Json| row[&field].as_f64().unwrap_or_default();
-        rows.sort_by(|one, other| value(other).total_cmp(&value(one)));
+        rows.sort_by(|left, right| value(right).total_cmp(&value(left)));
         rows.truncate(self.limit.unwrap_or(default_limit));
         rows
     }
@@ -149,6 +151,7 @@ impl Command {
             }
             Err(error) => printable(&error.message, false).into_owned(),
         };
+
         let title =
             format!("The busiest {} by {}, per second. Ctrl-C ends this.\n", self.noun(), self.sort.name());
         let lines = format!("{title}\n{body}");
@@ -176,7 +179,8 @@ fn cell(field: &str, value: &Json, name_width: usize) -> String {
 }
 
 fn unmeasured(activity: &Activity) -> String {
-    let sentences = activity.not_measured.iter().map(|one| format!("broker {}: {}", one.broker, one.reason));
+    let sentences =
+        activity.not_measured.iter().map(|missing| format!("broker {}: {}", missing.broker, missing.reason));
     output::lines("not measured: ", &Vec::from_iter(sentences))
 }
 

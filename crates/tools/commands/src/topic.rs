@@ -195,16 +195,22 @@ async fn replay(flags: ReplayFlags, session: &Session, output: &Output) -> Resul
             "For the newest records of each partition, use a position such as --from -10.",
         ));
     }
+
     let (mut query, mut options) = (Query::default(), WriteOptions::default());
-    (query.topic, query.start, query.filter, query.text) =
-        (flags.name.clone(), flags.from, flags.r#where, flags.grep);
-    (options.partitioner, options.raw) = (flags.partitioner, flags.raw);
+    query.topic = flags.name.clone();
+    query.start = flags.from;
+    query.filter = flags.r#where;
+    query.text = flags.grep;
+    options.partitioner = flags.partitioner;
+    options.raw = flags.raw;
+
     let (replay, effect) = Replay::plan(session, query, flags.to.as_deref(), options).await?;
     effect.warnings.iter().for_each(warn);
     let action = format!("Send {} of {} again", counted(effect.records), flags.name);
     if flags.dry_run.stops(output, &effect, &first_records(&effect.first), &action)? {
         return Ok(());
     }
+
     let result = replay.run().await?;
     let message = format!("Records sent again: {}.", result.records);
     output.done(result, &message)
@@ -224,6 +230,7 @@ async fn create(mut flags: CreateFlags, session: &Session, output: &Output) -> R
         }
     }
     settings.extend(flags.config);
+
     let mut created = Vec::new();
     let mut sentences = Vec::new();
     for name in &flags.names {
@@ -237,6 +244,7 @@ async fn create(mut flags: CreateFlags, session: &Session, output: &Output) -> R
             Err(error) => return Err(error.at(name)),
         }
     }
+
     if !created.is_empty() {
         let names: Vec<_> = created.iter().map(|topic| topic.name.as_str()).collect();
         sentences.push(format!("Created {}.", names.join(", ")));
@@ -252,6 +260,7 @@ async fn topics_to_delete(flags: &DeleteFlags, session: &Session) -> Result<Vec<
         }
         return Ok(flags.names.clone());
     }
+
     let mut names = BTreeSet::new();
     for pattern in &flags.names {
         let matching = topics::matching(session, pattern).await?;
@@ -268,6 +277,7 @@ async fn delete(flags: DeleteFlags, session: &Session, output: &Output) -> Resul
     if names.is_empty() {
         return output.done(names, "Nothing was deleted.");
     }
+
     let list = names.join(", ");
     if flags.dry_run.needs_effect(output) {
         let chosen: BTreeSet<&str> = names.iter().map(String::as_str).collect();
@@ -281,7 +291,8 @@ async fn delete(flags: DeleteFlags, session: &Session, output: &Output) -> Resul
     output.done(names, &format!("Deleted {list}."))
 }
 
-/// If the change deletes records, it asks on a terminal, and warns a script.
+/// Changes a topic's configs. If the change would delete records, a user at a terminal is asked first, while a script
+/// only gets a warning.
 async fn configure(
     name: &str,
     changes: configs::Changes,
@@ -293,6 +304,7 @@ async fn configure(
     if dry_run.dry_run {
         configs::validate(session, name, &changes).await?;
     }
+
     let action = format!("Set {}", effect.changes);
     let deletes = effect.deletes.as_deref();
     let details = deletes.map(|deletes| format!("{deletes}\n")).unwrap_or_default();
@@ -304,6 +316,7 @@ async fn configure(
     if is_dry_run {
         return Ok(());
     }
+
     topics::configure(session, name, changes).await?;
     if let Some(deletes) = deletes {
         warn(deletes);
@@ -315,7 +328,7 @@ async fn configure(
 struct TopicWithConfigs {
     #[serde(flatten)]
     topic: topics::Description,
-    /// Those that are set on the topic, if they can be read.
+    /// The configs that are set on the topic itself, if they can be read.
     configs: Option<Vec<configs::ConfigRow>>,
 }
 
@@ -338,7 +351,8 @@ fn describe(TopicWithConfigs { topic, configs }: &TopicWithConfigs) -> String {
     parts.join("\n")
 }
 
-/// Warns of a lag that is not the whole truth. The column itself stays a number for scripts.
+/// Warns if the shown lag may be too low. The warning goes to standard error, so that the column stays a number for
+/// scripts.
 fn warn_of_lag(name: &str, lag: Option<i64>, lag_at_most: Option<i64>) {
     if lag != lag_at_most {
         let limit = lag_at_most.map_or("its limit is unknown".to_owned(), |most| format!("at most {most}"));
@@ -388,6 +402,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
                     "The number of partitions can only grow, and {name} has {before}."
                 )));
             }
+
             let action = format!(
                 "Raise the partitions of {name} from {before} to {count}, which sends keys to other partitions"
             );

@@ -50,7 +50,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     }
 }
 
-/// It is never an argument, which other users of the machine could see.
+/// Reads a password from the terminal or from standard input. A password is never an argument, which other users of
+/// the machine could see.
 pub(crate) fn password() -> std::io::Result<String> {
     if std::io::stdin().is_terminal() {
         eprint!("Password: ");

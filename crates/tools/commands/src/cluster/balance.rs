@@ -13,7 +13,7 @@ use terminal::progress::format_bytes;
 
 use crate::output::{Output, table};
 
-/// Longer lists of moves are shown only as JSON.
+/// The most moves that the text output lists. The JSON output has all.
 const MOVES_SHOWN: usize = 20;
 /// How often progress is printed when there is no terminal for a bar.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -90,6 +90,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             (Goal::Replicate { factor: factor.into(), topics: topics.into_iter().collect() }, !dry_run, pace)
         }
     };
+
     let plan = Plan::new(admin, &goal, Duration::from_secs(pace.sample.into())).await?;
     output.print(plan.report(), describe)?;
     if !executes {
@@ -98,8 +99,9 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
         return Ok(());
     }
+
     if let Goal::Drain(ids) = &goal {
-        output.confirm(&format!("Drain and unregister {}?", name(ids)))?;
+        output.confirm(&format!("Drain and unregister {}?", broker_names(ids)))?;
     }
     let result = tokio::select! {
         result = execute(admin, &goal, plan, pace.throttle.unwrap_or(balance::DEFAULT_THROTTLE)) => result,
@@ -109,13 +111,14 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         let hint = "Moves in flight continue. Run the command again to resume, or ottla cluster balance --cancel to revert them.";
         Error::new(error.kind, format!("{}\n{hint}", error.message))
     })?;
+
     let Goal::Drain(ids) = &goal else {
         eprintln!("Done.");
         return Ok(());
     };
     eprintln!(
         "Unregistered {}. Stop the process if it is running; a restart would register it again.",
-        name(ids)
+        broker_names(ids)
     );
     for voter in admin.describe_quorum().await?.voters.iter().filter(|voter| ids.contains(&voter.id)) {
         eprintln!(
@@ -130,6 +133,7 @@ async fn execute(admin: &Admin, goal: &Goal, plan: Plan, throttle: u64) -> Resul
     let (total, mut logged, mut waiting_for) = (plan.bytes(), Instant::now(), BTreeSet::new());
     let bar = terminal::progress::byte_bar(total);
     let mut stuck = BTreeSet::new();
+
     let report = |progress: &Progress| {
         progress.stuck.difference(&stuck).for_each(|line| bar.suspend(|| eprintln!("{line}")));
         stuck.clone_from(&progress.stuck);
@@ -137,7 +141,7 @@ async fn execute(admin: &Admin, goal: &Goal, plan: Plan, throttle: u64) -> Resul
         if progress.waiting_for != waiting_for {
             waiting_for.clone_from(&progress.waiting_for);
             if !waiting_for.is_empty() {
-                bar.suspend(|| eprintln!("Waiting for {} to come back.", name(&waiting_for)));
+                bar.suspend(|| eprintln!("Waiting for {} to come back.", broker_names(&waiting_for)));
             }
         }
         if bar.is_hidden() && logged.elapsed() > LOG_INTERVAL {
@@ -147,6 +151,7 @@ async fn execute(admin: &Admin, goal: &Goal, plan: Plan, throttle: u64) -> Resul
         bar.set_message(moved);
         bar.set_position(progress.bytes);
     };
+
     let result = match goal {
         Goal::Drain(ids) => balance::decommission(admin, ids, plan, throttle, report).await,
         _ => plan.execute(admin, throttle, report).await,
@@ -155,7 +160,7 @@ async fn execute(admin: &Admin, goal: &Goal, plan: Plan, throttle: u64) -> Resul
     result
 }
 
-fn name(ids: &BTreeSet<NodeId>) -> String {
+fn broker_names(ids: &BTreeSet<NodeId>) -> String {
     let list = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     format!("broker{} {list}", if ids.len() == 1 { "" } else { "s" })
 }
@@ -176,6 +181,7 @@ fn describe(plan: &PlanReport) -> String {
         })
     });
     let mut text = table(&brokers.collect::<Json>(), "broker rack state replicas leaders size writes/s");
+
     let left_out = &plan.left_out;
     for reason in left_out.iter().take(MOVES_SHOWN) {
         text += &format!("Left out: {reason}\n");
@@ -183,6 +189,7 @@ fn describe(plan: &PlanReport) -> String {
     if left_out.len() > MOVES_SHOWN {
         text += &format!("and {} more; --output json lists all\n", left_out.len() - MOVES_SHOWN);
     }
+
     let mut moves = Vec::from_iter(&plan.moves);
     let count = moves.len();
     if count == 0 {
@@ -198,6 +205,7 @@ fn describe(plan: &PlanReport) -> String {
     if count > MOVES_SHOWN {
         text += &format!("and {} more; --output json lists all\n", count - MOVES_SHOWN);
     }
+
     text + &format!(
         "\nPartitions to reassign: {count} ({} in progress). New replicas: {}. To copy: {}.\n",
         plan.in_progress,

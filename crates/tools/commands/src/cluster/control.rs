@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 /// A command for the cluster, with the id of the node that it applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum Request {
     Status,
     /// Asks for the addresses of all nodes.
     Servers,
@@ -24,12 +24,12 @@ pub(super) enum Order {
 }
 
 /// The response to a command.
-pub(super) type Told = Result<String>;
+pub(super) type Response = Result<String>;
 
 /// The socket file, which is removed on drop.
-pub(super) struct Served(PathBuf);
+pub(super) struct SocketFile(PathBuf);
 
-impl Drop for Served {
+impl Drop for SocketFile {
     fn drop(&mut self) {
         // If this fails, the next cluster in this directory removes the file.
         let _ = std::fs::remove_file(&self.0);
@@ -46,7 +46,7 @@ pub(super) fn is_served(dir: &Path) -> bool {
 }
 
 /// Sends a command to the cluster in `dir`, and returns its response.
-pub(super) fn tell(dir: &Path, order: Order) -> Result<String> {
+pub(super) fn send_request(dir: &Path, request: Request) -> Result<String> {
     let cannot = |error: std::io::Error| {
         Failure::Error(format!(
             "No cluster is running in {}: {error}. Start one with ottla cluster.",
@@ -54,7 +54,7 @@ pub(super) fn tell(dir: &Path, order: Order) -> Result<String> {
         ))
     };
     let mut stream = UnixStream::connect(socket(dir)).map_err(cannot)?;
-    stream.write_all(format!("{order}\n").as_bytes()).map_err(cannot)?;
+    stream.write_all(format!("{request}\n").as_bytes()).map_err(cannot)?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).map_err(cannot)?;
     match answer.strip_prefix("! ") {
@@ -63,23 +63,29 @@ pub(super) fn tell(dir: &Path, order: Order) -> Result<String> {
     }
 }
 
-/// Binds the socket and forwards commands to `orders`.
-pub(super) fn serve(dir: &Path, orders: UnboundedSender<(Order, oneshot::Sender<Told>)>) -> Result<Served> {
+/// Binds the socket and forwards commands to `requests`.
+pub(super) fn serve(
+    dir: &Path,
+    requests: UnboundedSender<(Request, oneshot::Sender<Response>)>,
+) -> Result<SocketFile> {
     let path = socket(dir);
     // Remove a stale socket left by a killed cluster.
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path)
         .map_err(|error| Failure::Error(format!("{} cannot be created: {error}", path.display())))?;
+
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let orders = orders.clone();
+            let requests = requests.clone();
             tokio::spawn(async move {
                 let mut stream = BufReader::new(stream);
                 let mut line = String::new();
-                let answer = match stream.read_line(&mut line).await.ok().and_then(|_| Order::parse(&line)) {
-                    Some(order) => ask(&orders, order).await,
+                let answer = match stream.read_line(&mut line).await.ok().and_then(|_| Request::parse(&line))
+                {
+                    Some(request) => ask(&requests, request).await,
                     None => failed(format!("not understood: {}", line.trim_end())),
                 };
+
                 let text = match answer {
                     Ok(text) => format!("{text}\n"),
                     Err(Failure::Error(text) | Failure::Usage(text)) => format!("! {text}\n"),
@@ -90,17 +96,17 @@ pub(super) fn serve(dir: &Path, orders: UnboundedSender<(Order, oneshot::Sender<
             });
         }
     });
-    Ok(Served(path))
+    Ok(SocketFile(path))
 }
 
-async fn ask(orders: &UnboundedSender<(Order, oneshot::Sender<Told>)>, order: Order) -> Told {
-    let (answer, told) = oneshot::channel();
+async fn ask(requests: &UnboundedSender<(Request, oneshot::Sender<Response>)>, request: Request) -> Response {
+    let (sender, receiver) = oneshot::channel();
     let ending = || Failure::Error("the cluster is shutting down".to_owned());
-    orders.send((order, answer)).map_err(|_| ending())?;
-    told.await.map_err(|_| ending())?
+    requests.send((request, sender)).map_err(|_| ending())?;
+    receiver.await.map_err(|_| ending())?
 }
 
-impl Order {
+impl Request {
     fn parse(line: &str) -> Option<Self> {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
@@ -114,7 +120,7 @@ impl Order {
     }
 }
 
-impl fmt::Display for Order {
+impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Status => f.write_str("status"),
@@ -132,9 +138,11 @@ mod tests {
 
     #[test]
     fn orders_are_understood_as_they_are_said() {
-        for order in [Order::Status, Order::Servers, Order::Kill(2), Order::Stop(1), Order::Start(3)] {
-            assert_eq!(Order::parse(&format!("{order}\n")), Some(order));
+        for order in
+            [Request::Status, Request::Servers, Request::Kill(2), Request::Stop(1), Request::Start(3)]
+        {
+            assert_eq!(Request::parse(&format!("{order}\n")), Some(order));
         }
-        assert_eq!(Order::parse("kill everybody"), None);
+        assert_eq!(Request::parse("kill everybody"), None);
     }
 }

@@ -23,7 +23,7 @@ use terminal::console::Console;
 use terminal::failure::{Failure, Result, failed};
 use tokio::time::sleep;
 
-use super::control::{Order, Told};
+use super::control::{Request, Response};
 use super::{NODE, RunTool, TO_CONTROLLER, TO_INTERNAL};
 use crate::random::SystemRandom;
 use crate::security::bundle::{Bundle, create_file};
@@ -63,13 +63,13 @@ pub fn controller_count(nodes: u16) -> u16 {
 impl Quorum {
     fn new(first_port: u16, count: u16) -> Self {
         let controllers = controller_count(count);
-        let server = |place| format!("127.0.0.1:{}", first_port + TO_CONTROLLER + place);
+        let server = |index| format!("127.0.0.1:{}", first_port + TO_CONTROLLER + index);
         Self { servers: (0..controllers).map(server).collect() }
     }
 
     /// Reads the quorum of an existing cluster from its first node's configuration.
     fn read(file: &Path) -> Result<Self> {
-        let given = given(file)?;
+        let settings = read_properties(file)?;
         let servers =
             given.get("controller.quorum.bootstrap.servers").map(String::as_str).unwrap_or_default();
         Ok(Self { servers: servers.split(',').map(|server| server.trim().to_owned()).collect() })
@@ -100,11 +100,12 @@ impl Quorum {
 }
 
 impl Node {
-    /// The process, if it runs.
+    /// The process id, if the node is running.
     pub(super) fn pid(&self) -> Option<u32> {
         self.process.as_ref().map(Child::id)
     }
 
+    /// Writes the services' addresses to the node's standard input.
     fn publish(&mut self, service_urls: &str) {
         if let Some(input) = self.process.as_mut().and_then(|process| process.stdin.as_mut()) {
             // This fails only if the process has exited.
@@ -123,21 +124,23 @@ impl Nodes {
         port: u16,
         settings: &[(&str, &str)],
     ) -> Result<Self> {
-        let there = (1..).take_while(|id| file(dir, *id).exists()).last().unwrap_or(0);
-        let count = count.unwrap_or(if there > 0 { there } else { NODES });
-        if count < there {
+        let existing_count = (1..).take_while(|id| file(dir, *id).exists()).last().unwrap_or(0);
+        let count = count.unwrap_or(if existing_count > 0 { existing_count } else { NODES });
+        if count < existing_count {
             return failed(format!(
-                "The cluster in {} has {there} nodes: without some of them its partitions may be unavailable.",
+                "The cluster in {} has {existing_count} nodes: without some of them its partitions may be unavailable.",
                 dir.display()
             ));
         }
+
         std::fs::create_dir_all(dir)
             .map_err(|error| Failure::Error(format!("{} cannot be created: {error}", dir.display())))?;
         let cluster_id = cluster_id(dir)?;
-        let quorum = match there {
+        let quorum = match existing_count {
             0 => Quorum::new(port, count),
             _ => Quorum::read(&file(dir, 1))?,
         };
+
         let mut nodes = Vec::new();
         for id in 1..=count {
             let file = file(dir, id);
@@ -170,18 +173,18 @@ impl Nodes {
 
     /// Starts a process for each node.
     pub fn start_all(&mut self) -> Result<()> {
-        (0..self.nodes.len()).try_for_each(|place| self.start(place))
+        (0..self.nodes.len()).try_for_each(|index| self.start(index))
     }
 
-    fn start(&mut self, place: usize) -> Result<()> {
-        let node = &mut self.nodes[place];
+    fn start(&mut self, index: usize) -> Result<()> {
+        let node = &mut self.nodes[index];
         let cannot =
             |error: std::io::Error| Failure::Error(format!("node {} cannot be started: {error}", node.id));
         let log = log(&self.dir, node.id).map_err(cannot)?;
         let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
         command.args(["demo", NODE]).arg(file(&self.dir, node.id));
-        // The node exits at EOF on its input, that is, when this process dies. Its own process group shields
-        // it from Ctrl-C.
+        // The node exits at EOF on its input, that is, when this process dies. A process group of its own shields the
+        // node from Ctrl-C.
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         node.process = Some(command.spawn().map_err(cannot)?);
@@ -201,32 +204,34 @@ impl Nodes {
 
     /// Kills a node with SIGKILL and restarts it.
     pub fn restart(&mut self, id: u16) -> Result<()> {
-        self.carry_out(Order::Kill(id))?;
-        self.carry_out(Order::Start(id)).map(drop)
+        self.handle_request(Request::Kill(id))?;
+        self.handle_request(Request::Start(id)).map(drop)
     }
 
     /// Kills, stops or starts a node.
-    pub(super) fn carry_out(&mut self, order: Order) -> Told {
-        let (Order::Kill(id) | Order::Stop(id) | Order::Start(id)) = order else {
+    pub(super) fn handle_request(&mut self, request: Request) -> Response {
+        let (Request::Kill(id) | Request::Stop(id) | Request::Start(id)) = request else {
             return failed("this command does not apply to a node");
         };
-        self.note_ended();
-        let Some(place) = self.nodes.iter().position(|node| node.id == id) else {
+
+        self.reap_exited();
+        let Some(index) = self.nodes.iter().position(|node| node.id == id) else {
             return failed(format!("There is no node {id}: the cluster has {}.", self.nodes.len()));
         };
-        match (order, self.nodes[place].process.take()) {
-            (Order::Start(_), None) => {
-                self.start(place)?;
+
+        match (request, self.nodes[index].process.take()) {
+            (Request::Start(_), None) => {
+                self.start(index)?;
                 Ok(format!("Node {id} starts."))
             }
-            (Order::Start(_), running) => {
-                self.nodes[place].process = running;
+            (Request::Start(_), running) => {
+                self.nodes[index].process = running;
                 failed(format!("Node {id} is already running."))
             }
             (_, None) => failed(format!("Node {id} is not running.")),
-            (Order::Stop(_), Some(process)) => {
+            (Request::Stop(_), Some(process)) => {
                 terminate(&process);
-                self.nodes[place].process = Some(process);
+                self.nodes[index].process = Some(process);
                 Ok(format!("Node {id} is shutting down."))
             }
             (_, Some(mut process)) => {
@@ -238,7 +243,7 @@ impl Nodes {
     }
 
     /// Reaps the processes that have exited.
-    fn note_ended(&mut self) {
+    fn reap_exited(&mut self) {
         for node in &mut self.nodes {
             node.process.take_if(|process| !matches!(process.try_wait(), Ok(None)));
         }
@@ -248,7 +253,7 @@ impl Nodes {
     pub(super) async fn ended(&mut self) {
         while self.nodes.iter().all(|node| node.process.is_some()) {
             sleep(Duration::from_millis(50)).await;
-            self.note_ended();
+            self.reap_exited();
         }
     }
 
@@ -262,13 +267,13 @@ impl Nodes {
 
     /// Stops the nodes in reverse order, each with a controlled shutdown.
     pub(super) async fn stop_all(&mut self) {
-        for place in (0..self.nodes.len()).rev() {
-            if let Some(process) = &self.nodes[place].process {
+        for index in (0..self.nodes.len()).rev() {
+            if let Some(process) = &self.nodes[index].process {
                 terminate(process);
             }
-            while self.nodes[place].process.is_some() {
+            while self.nodes[index].process.is_some() {
                 sleep(Duration::from_millis(10)).await;
-                self.note_ended();
+                self.reap_exited();
             }
         }
     }
@@ -284,7 +289,8 @@ impl Drop for Nodes {
     }
 }
 
-/// Makes a new cluster a secured one.
+/// Creates the keys and client files that make a new cluster use TLS, SASL and ACLs. Fails if the cluster exists
+/// without them.
 pub fn secure(dir: &Path, port: u16, count: Option<u16>) -> Result<()> {
     if file(dir, 1).exists() && super::admin_file(dir).is_none() {
         return failed(format!(
@@ -330,17 +336,18 @@ fn cluster_id(dir: &Path) -> Result<String> {
     })
 }
 
+/// Returns the text of a new node's properties file.
 fn configuration(
     dir: &Path,
     id: u16,
     first_port: u16,
     count: u16,
     quorum: &Quorum,
-    given: &[(&str, &str)],
+    extra_settings: &[(&str, &str)],
     is_secure: bool,
 ) -> String {
     let port = first_port + id - 1;
-    let copies = count.min(3);
+    let replicas = count.min(3);
     let mut text = format!("# Node {id} of a cluster on this machine.\nnode.id={id}\n");
     let (roles, listener) = match quorum.has(id) {
         true => ("broker,controller", format!(",CONTROLLER://{}", quorum.servers[usize::from(id) - 1])),
@@ -350,23 +357,25 @@ fn configuration(
         true => format!("CLIENT://127.0.0.1:{port},INTERNAL://127.0.0.1:{}", port + TO_INTERNAL),
         false => format!("PLAINTEXT://127.0.0.1:{port}"),
     };
+
     let settings = [
         ("process.roles", roles.to_owned()),
         ("listeners", format!("{for_brokers}{listener}")),
         ("controller.listener.names", "CONTROLLER".to_owned()),
         ("controller.quorum.bootstrap.servers", quorum.servers.join(",")),
         ("log.dirs", dir.join(id.to_string()).display().to_string()),
-        ("default.replication.factor", copies.to_string()),
-        ("min.insync.replicas", (copies / 2 + 1).to_string()),
-        ("offsets.topic.replication.factor", copies.to_string()),
-        ("transaction.state.log.replication.factor", copies.to_string()),
-        ("transaction.state.log.min.isr", (copies / 2 + 1).to_string()),
-        ("share.coordinator.state.topic.replication.factor", copies.to_string()),
-        ("share.coordinator.state.topic.min.isr", (copies / 2 + 1).to_string()),
+        ("default.replication.factor", replicas.to_string()),
+        ("min.insync.replicas", (replicas / 2 + 1).to_string()),
+        ("offsets.topic.replication.factor", replicas.to_string()),
+        ("transaction.state.log.replication.factor", replicas.to_string()),
+        ("transaction.state.log.min.isr", (replicas / 2 + 1).to_string()),
+        ("share.coordinator.state.topic.replication.factor", replicas.to_string()),
+        ("share.coordinator.state.topic.min.isr", (replicas / 2 + 1).to_string()),
         ("group.initial.rebalance.delay.ms", "0".to_owned()),
     ];
-    let given = given.iter().map(|(name, value)| (*name, (*value).to_owned()));
-    for (name, value) in settings.into_iter().chain(given) {
+
+    let extra_settings = extra_settings.iter().map(|(name, value)| (*name, (*value).to_owned()));
+    for (name, value) in settings.into_iter().chain(extra_settings) {
         let _ = writeln!(text, "{name}={value}");
     }
     text
@@ -381,7 +390,7 @@ fn format(run_tool: RunTool, file: &Path, cluster_id: &str, first_voters: Vec<St
     if run_tool("kafka-storage", &arguments, &mut quiet) == 0 { Ok(()) } else { Err(Failure::Said) }
 }
 
-fn given(file: &Path) -> Result<Properties> {
+fn read_properties(file: &Path) -> Result<Properties> {
     let read = std::fs::read(file).map_err(|error| error.to_string());
     let read = read.and_then(|bytes| properties::read(&bytes).map_err(|error| error.to_string()));
     read.map_err(|error| Failure::Error(format!("{}: {error}", file.display())))
@@ -389,8 +398,8 @@ fn given(file: &Path) -> Result<Properties> {
 
 /// The port that clients of a node use.
 fn port_of(file: &Path) -> Result<u16> {
-    let given = given(file)?;
-    let listeners = given.get("listeners").map(String::as_str).unwrap_or_default();
+    let settings = read_properties(file)?;
+    let listeners = settings.get("listeners").map(String::as_str).unwrap_or_default();
     let port = listeners.split(',').find_map(|listener| {
         let (name, address) = listener.split_once("://")?;
         (name != "CONTROLLER").then(|| address.rsplit(':').next()?.trim().parse().ok()).flatten()

@@ -1,7 +1,7 @@
 //! Ports for the processes of a demo or an ephemeral cluster.
 //!
-//! Invariant: a port stays available while its process is down. It is below the ephemeral port range, and this
-//! process holds the UDP port with the same number as a lock against others of its kind.
+//! Invariant: a port stays available while its process is down. The port is below the ephemeral range, and this
+//! process holds the UDP port with the same number as a lock against other Ottla processes.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
@@ -19,12 +19,12 @@ pub fn free_address() -> Result<SocketAddr> {
 
 /// Reserves ports for `nodes` brokers and their controllers, and returns the lowest.
 pub fn first_port(nodes: u16) -> Result<u16> {
-    claim(&(0..nodes).flat_map(|place| [place, TO_CONTROLLER + place]).collect::<Vec<_>>())
+    claim(&(0..nodes).flat_map(|index| [index, TO_CONTROLLER + index]).collect::<Vec<_>>())
 }
 
 /// Like [`first_port`] for a secured cluster, whose brokers have an internal listener too.
 pub fn first_secured_port(nodes: u16) -> Result<u16> {
-    let of_node = |place| [place, TO_CONTROLLER + place, TO_INTERNAL + place];
+    let of_node = |index| [index, TO_CONTROLLER + index, TO_INTERNAL + index];
     claim(&(0..nodes).flat_map(of_node).collect::<Vec<_>>())
 }
 
@@ -40,11 +40,13 @@ fn claim(distances: &[u16]) -> Result<u16> {
         base::platform::check_port_is_free((Ipv4Addr::LOCALHOST, port).into()).ok()?;
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok().then_some(claim)
     };
-    // Processes with adjacent ids start far apart.
+
+    // Processes with adjacent ids begin their search far apart, so that they rarely compete for a port.
     let origin = std::process::id() as usize * 211 % PORTS.len();
     for first in PORTS.skip(origin).chain(PORTS) {
         let claims: Option<Vec<_>> = distances.iter().map(|distance| claim_one(first + distance)).collect();
         if let Some(claims) = claims {
+            // The UDP sockets stay bound until the process exits.
             claims.leak();
             return Ok(first);
         }

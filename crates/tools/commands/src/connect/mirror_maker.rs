@@ -17,7 +17,7 @@ const SOURCE: &str = "MirrorSourceConnector";
 const CHECKPOINT: &str = "MirrorCheckpointConnector";
 const HEARTBEAT: &str = "MirrorHeartbeatConnector";
 
-/// The prefixes of worker settings. Those of `config.providers` are for the worker too.
+/// The prefixes of the settings that go to the worker and not to a connector.
 const WORKER: [&str; 10] = [
     "offset.storage.",
     "offset.flush.",
@@ -37,7 +37,7 @@ const GROUPS: [&str; 4] = ["groups", "sync.group.offsets.", "emit.checkpoints.",
 /// The prefixes of settings that only the heartbeat connector reads.
 const HEARTBEATS: [&str; 2] = ["emit.heartbeats.", "heartbeats.topic."];
 
-/// The prefixes of settings that both connectors read.
+/// The prefixes of settings that both the source connector and the checkpoint connector read.
 const BOTH: [&str; 4] = ["topics", "replication.policy.", "source.", "target."];
 
 /// The replication from one cluster to another.
@@ -60,6 +60,7 @@ pub(super) fn run(arguments: &[String], surroundings: Surroundings, console: &mu
     };
     let flows = flows(&read_properties(Path::new(file))?, targets)
         .map_err(|error| error.within(&format!("{file}: ")))?;
+
     block_on(async {
         let mut workers = Vec::new();
         for Flow { name, worker, connectors } in flows {
@@ -72,6 +73,7 @@ pub(super) fn run(arguments: &[String], surroundings: Surroundings, console: &mu
             console.error(format_args!("{what} {name}; its worker's REST API is on {}", worker.url()));
             workers.push(worker);
         }
+
         told_to_end().await;
         for worker in workers {
             worker.stop().await;
@@ -80,10 +82,12 @@ pub(super) fn run(arguments: &[String], surroundings: Surroundings, console: &mu
     })
 }
 
-/// The enabled flows, and the opposite ones for their heartbeats; with `targets`, only those into these clusters.
+/// Returns the enabled flows, and their opposite flows, which write heartbeats. With `targets`, only the flows into
+/// those clusters are returned.
 fn flows(file: &Properties, targets: &[&str]) -> Result<Vec<Flow>> {
     let listed = file.get("clusters").map_or("", String::as_str);
     let clusters: Vec<&str> = listed.split(',').map(str::trim).filter(|alias| !alias.is_empty()).collect();
+
     let in_flows = file.keys().filter_map(|name| name.split_once("->"));
     let is_listed = |(source, rest): &(&str, &str)| {
         clusters.contains(source) && clusters.iter().any(|target| rest.starts_with(&format!("{target}.")))
@@ -91,6 +95,7 @@ fn flows(file: &Properties, targets: &[&str]) -> Result<Vec<Flow>> {
     if let Some((source, rest)) = in_flows.into_iter().find(|flow| !is_listed(flow)) {
         return failed(format!("{source}->{rest} names a cluster that is not in clusters={listed}"));
     }
+
     let mut flows = Vec::new();
     for source in &clusters {
         for target in clusters
@@ -108,6 +113,7 @@ fn flows(file: &Properties, targets: &[&str]) -> Result<Vec<Flow>> {
     }
 }
 
+/// Builds the worker and connector settings of one flow. Returns `None` if the flow has nothing to run.
 fn flow(file: &Properties, clusters: &[&str], source: &str, target: &str) -> Result<Option<Flow>> {
     let name = format!("{source}->{target}");
     let is_general = |key: &str| {
@@ -124,15 +130,17 @@ fn flow(file: &Properties, clusters: &[&str], source: &str, target: &str) -> Res
     let is_true = |settings: &Properties, key: &str, default| {
         settings.get(key).map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
     };
+
     let mut settings = settings_of(&name);
     let is_enabled = is_true(&settings, "enabled", false);
-    // The heartbeats that the opposite flow copies are written by this one.
-    let is_needed = is_true(&settings_of(&format!("{target}->{source}")), "enabled", false)
+    // A disabled flow still writes heartbeats if the opposite flow is enabled, because that flow copies them.
+    let needs_heartbeats = is_true(&settings_of(&format!("{target}->{source}")), "enabled", false)
         && is_true(&settings, "emit.heartbeats.enabled", true);
-    if !is_enabled && !is_needed {
+    if !is_enabled && !needs_heartbeats {
         return Ok(None);
     }
     settings.remove("enabled");
+
     let is_client =
         |key: &str| key == "bootstrap.servers" || Security::is_setting(key) && !has_prefix(key, &WORKER);
     let cluster = |alias: &str| {
@@ -180,6 +188,7 @@ fn flow(file: &Properties, clusters: &[&str], source: &str, target: &str) -> Res
         ]);
         (class, config)
     };
+
     // The source connector also gets the settings that nothing reads, and reports them.
     let mut connectors = vec![connector(HEARTBEAT, &|key| has_prefix(key, &HEARTBEATS))];
     if is_enabled {
@@ -199,7 +208,7 @@ fn filtered(all: &Properties, keeps: impl Fn(&str) -> bool) -> Properties {
     all.iter().filter(|(key, _)| keeps(key)).map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// The settings under a prefix, without it.
+/// Returns the settings whose names begin with `prefix`, with the prefix removed.
 fn within(all: &Properties, prefix: &str) -> Properties {
     all.iter()
         .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())))

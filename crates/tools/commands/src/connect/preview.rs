@@ -32,6 +32,7 @@ pub(super) fn run(arguments: &[String], plugins: &'static [Plugin], console: &mu
             _ => return usage(format!("Unexpected argument {argument}.")),
         }
     }
+
     let Some(file) = file else { return usage("Which file?") };
     let connector = read_connector(Path::new(file))?;
     let shown =

@@ -14,7 +14,8 @@ pub(super) fn run(files: &[String], plugins: &'static [Plugin], console: &mut Co
     if files.is_empty() {
         return usage("Which file?");
     }
-    let mut wrong = false;
+
+    let mut has_findings = false;
     for file in files {
         let findings = match read_connector(Path::new(file)) {
             Err(error) => vec![error.to_string()],
@@ -27,15 +28,16 @@ pub(super) fn run(files: &[String], plugins: &'static [Plugin], console: &mut Co
                 }
             }
         };
+
         if findings.is_empty() {
             console.line(format_args!("{file}: valid"));
         }
         for finding in findings {
-            wrong = true;
+            has_findings = true;
             console.line(format_args!("{file}: {finding}"));
         }
     }
-    if wrong { Err(Failure::Said) } else { Ok(()) }
+    if has_findings { Err(Failure::Said) } else { Ok(()) }
 }
 
 fn findings(validation: &Validation) -> Vec<String> {

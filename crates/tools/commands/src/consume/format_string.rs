@@ -1,4 +1,5 @@
-//! The format string of `ottla consume --format`. Its tokens are those of kcat and rpk; where they differ, kcat's.
+//! The format string of `ottla consume --format`. The tokens are those of kcat and rpk; where the two differ, kcat's
+//! meaning applies.
 
 use std::str::{Chars, FromStr};
 
@@ -52,7 +53,8 @@ impl FromStr for FormatString {
 }
 
 impl FormatString {
-    /// `decode` returns the key for true and the value for false. A null is empty, and has the size -1.
+    /// Formats a record. `decode(true)` returns the key's text and `decode(false)` the value's. A null prints as
+    /// nothing, and its size as -1.
     pub(super) fn expand(
         &self,
         record: &ConsumerRecord,

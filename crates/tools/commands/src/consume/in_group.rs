@@ -34,9 +34,9 @@ pub(super) async fn run(
 ) -> Result<()> {
     let end = print_until_signal(&mut reader, printer, limit, deadline).await;
     reader.take_warnings().iter().for_each(output::warn);
-    let left = reader.leave().await;
+    let leave_result = reader.leave().await;
     match end? {
-        End::Done => left,
+        End::Done => leave_result,
         End::PipeClosed => std::process::exit(output::CLOSED_PIPE_STATUS),
         End::Signal(kind) => std::process::exit(128 + kind.as_raw_value()),
     }
@@ -52,6 +52,7 @@ async fn print_until_signal(
         |kind| signal(kind).map_err(|error| Error::invalid(format!("cannot handle signals: {error}")));
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
+
     let remaining = Cell::new(limit);
     let mut printing = pin!(print(reader, printer, &remaining, deadline));
     let kind = tokio::select! {
@@ -59,6 +60,8 @@ async fn print_until_signal(
         _ = interrupt.recv() => SignalKind::interrupt(),
         _ = terminate.recv() => SignalKind::terminate(),
     };
+
+    // With no records remaining, the printing loop commits what it has printed and ends.
     remaining.set(0);
     if let Ok(Err(error)) = tokio::time::timeout(STOP_TIMEOUT, printing).await {
         return Err(error);
@@ -80,7 +83,7 @@ async fn print(
             printer.push_record(&mut text, reader.decoder(record)?, record);
         }
         if !text.is_empty() {
-            // On another thread, so that a full pipe does not hold up a signal.
+            // The write runs on another thread, so that a full pipe does not delay the handling of a signal.
             let write = tokio::task::spawn_blocking(move || output::try_write(text.as_bytes()));
             if write.await.expect("a panic ends the process")? == Written::PipeClosed {
                 return Ok(End::PipeClosed);

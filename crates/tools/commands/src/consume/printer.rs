@@ -56,15 +56,16 @@ impl<'a> Printer<'a> {
     }
 
     fn plain_line(&mut self, decoder: &mut Decoder, record: &ConsumerRecord) -> String {
-        let (mut line, mut is_ambiguous) =
-            (self.text(decoder, record, false).unwrap_or_else(|| "null".to_owned()), false);
+        let mut line = self.text(decoder, record, false).unwrap_or_else(|| "null".to_owned());
+        let mut is_ambiguous = false;
         if let Some(separator) = self.key_separator {
             let key = self.text(decoder, record, true);
             line = format!("{}{separator}{line}", key.as_deref().unwrap_or_default());
-            is_ambiguous =
-                crate::produce::split_key(&line, separator).map(|(own, _)| own).filter(|own| !own.is_empty())
-                    != key.as_deref();
+            let key_read_back =
+                crate::produce::split_key(&line, separator).map(|(key, _)| key).filter(|key| !key.is_empty());
+            is_ambiguous = key_read_back != key.as_deref();
         }
+
         if !self.is_terminal && (is_ambiguous || line.is_empty() || line.contains(['\n', '\r'])) {
             self.warn_once(
                 "some records cannot be read back from these lines",

@@ -11,7 +11,7 @@ use crate::output;
 /// How often a topic that does not exist yet is looked for.
 pub(super) const TOPIC_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A number alone counts seconds.
+/// Parses the value of `--timeout`. A number without a unit counts seconds.
 pub(super) fn timeout(text: &str) -> Result<Duration, &'static str> {
     let ms =
         operations::time::parse_length(text).or_else(|| operations::time::parse_length(&format!("{text}s")));
@@ -41,7 +41,7 @@ impl Deadline {
     }
 }
 
-/// Returns those of the topics that a command must wait for, and says so.
+/// Returns the topics that a following command must wait for, and prints a warning for each.
 pub(super) async fn missing_topics<'a>(command: &'a Command, session: &Session) -> Result<Vec<&'a String>> {
     let mut missing = Vec::new();
     for topic in command.topics.iter().filter(|_| command.follows()) {
@@ -53,7 +53,7 @@ pub(super) async fn missing_topics<'a>(command: &'a Command, session: &Session) 
     Ok(missing)
 }
 
-/// A new topic counts once it can be read.
+/// Whether a topic exists and each of its partitions has a leader.
 pub(super) async fn is_ready(session: &Session, topic: &str) -> Result<bool> {
     match offset_snapshot::layout_of(session.admin().await?, topic).await {
         Ok(layout) => Ok(layout.partitions.values().all(|partition| partition.leader.is_some())),

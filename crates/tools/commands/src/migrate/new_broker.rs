@@ -1,10 +1,10 @@
-//! Compares the file of a broker that is to join a cluster with the file of one that runs.
+//! Compares the properties file of a broker that is to join a cluster with that of a running broker.
 
 use std::collections::BTreeSet;
 
 use base::config::{Properties, TOPIC};
 
-/// With the defaults of topics, these should be the same on all brokers.
+/// Settings that should be the same on all brokers, in addition to the defaults of topic configs.
 const CLUSTER_WIDE: [&str; 5] = [
     "auto.create.topics.enable",
     "num.partitions",
@@ -29,6 +29,7 @@ pub(super) fn differences(new: &Properties, running: &Properties) -> Vec<String>
             ));
         }
     }
+
     for listener in client_listeners(running).difference(&client_listeners(new)) {
         differences.push(format!(
             "The new broker has no listener {listener}, so its clients cannot reach the partitions that it leads."

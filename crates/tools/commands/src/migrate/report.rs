@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::output::{printable, table};
 
-/// The text names so many brokers or topics of a finding. The JSON has all.
+/// The most brokers or topics that the text output names for one finding. The JSON output has all.
 const SUBJECTS_SHOWN: usize = 8;
 
 #[derive(Serialize)]
@@ -68,11 +68,11 @@ pub(super) enum Subject {
 pub(super) struct Finding {
     pub(super) code: Code,
     pub(super) message: String,
-    /// Empty for the whole cluster.
+    /// The nodes, files or topics concerned. The list is empty if the finding concerns the whole cluster.
     pub(super) subjects: Vec<Subject>,
 }
 
-/// Findings in the order in which they were made. Equal ones are merged.
+/// Findings in the order in which they were made. Findings with the same code and message are merged.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Findings(pub(super) Vec<Finding>);
 

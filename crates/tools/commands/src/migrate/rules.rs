@@ -62,6 +62,7 @@ pub(super) fn assess(cluster: &ClusterFacts, files: &[NodeFile], review: Review)
             KRaft's metadata: finish Kafka's own migration to KRaft on 3.9 first, or mirror the cluster.";
         assessment.blockers.add(Code::Zookeeper, None, message);
     }
+
     let (method, advice) = assessment.method();
     let row = |broker: &BrokerFacts| BrokerRow {
         id: broker.id,
@@ -80,7 +81,7 @@ pub(super) fn assess(cluster: &ClusterFacts, files: &[NodeFile], review: Review)
     }
 }
 
-/// No request returns a broker's version, but each release has its own highest level.
+/// Infers a broker's release. No request returns the version, but each release has its own highest `metadata.version`.
 fn version_of(broker: &BrokerFacts) -> Option<String> {
     if broker.configs.as_ref().is_ok_and(|configs| configs.is_ottla) {
         return Some("Ottla".to_owned());
@@ -108,6 +109,7 @@ impl Assessment {
                 self.blockers.add(Code::FeatureLevel, None, error.to_string());
             }
         }
+
         let with_file: BTreeSet<i32> = files.iter().filter_map(NodeFile::id).collect();
         for broker in &cluster.brokers {
             self.check_version(broker);
@@ -118,9 +120,13 @@ impl Assessment {
             self.check_new_broker(file, &cluster.brokers);
         }
         self.check_quorum(cluster, &with_file);
+
         let running: BTreeSet<i32> = cluster.brokers.iter().map(|broker| broker.id).collect();
-        let replicas =
-            cluster.topics.iter().flat_map(|topic| &topic.partitions).flat_map(|one| &one.replicas);
+        let replicas = cluster
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .flat_map(|partition| &partition.replicas);
         for id in BTreeSet::from_iter(replicas.copied()).difference(&running) {
             self.blockers.add(
                 Code::BrokerDown,
@@ -128,6 +134,7 @@ impl Assessment {
                 "A broker that has replicas is down.",
             );
         }
+
         cluster.topics.iter().for_each(|topic| self.check_topic(topic));
         let has_no_acls = |configs: &BrokerConfigs| {
             configs.in_file.get("authorizer.class.name").is_none_or(String::is_empty)
@@ -135,6 +142,7 @@ impl Assessment {
         if !cluster.brokers.iter().all(|broker| broker.configs.as_ref().is_ok_and(has_no_acls)) {
             self.unseen.add(Code::Topic, None, "Any topic that this user may not describe.");
         }
+
         self.differences.add(Code::Metrics, None, "There is no JMX. The metrics are served to Prometheus.");
         self.unseen.add(
             Code::Clients,
@@ -174,6 +182,7 @@ impl Assessment {
                 return self.unseen.add(Code::Broker, Some(subject), format!("The settings: {error}"));
             }
         };
+
         if !configs.in_file.contains_key("process.roles") {
             return if configs.in_file.contains_key("zookeeper.connect") {
                 let message =
@@ -184,6 +193,7 @@ impl Assessment {
                 self.unseen.add(Code::Broker, Some(subject), message);
             };
         }
+
         if !has_file {
             self.check_settings(configs.in_file.clone(), Origin::Described, &subject);
             let message = "Key stores, JAAS entries and the settings of plugins: run this on the node, with --config FILE.";
@@ -202,7 +212,8 @@ impl Assessment {
         }
     }
 
-    /// Reports where a broker that has not joined yet differs from the first one that describes its file.
+    /// Reports where a broker that has not joined yet differs from the first running broker that describes its static
+    /// settings.
     fn check_new_broker(&mut self, file: &NodeFile, brokers: &[BrokerFacts]) {
         let is_broker = file.properties.get("process.roles").is_some_and(|roles| roles.contains("broker"));
         if !is_broker || brokers.iter().any(|broker| Some(broker.id) == file.id()) {
@@ -280,6 +291,7 @@ impl Assessment {
             };
             self.differences.add(code, subject(), message);
         }
+
         match &topic.configs {
             Some(configs) => self.check_topic_configs(configs, &Subject::Topic(topic.name.to_string())),
             None => self.unseen.add(
@@ -310,8 +322,9 @@ impl Assessment {
     }
 
     fn method(&self) -> (Method, &'static str) {
-        let has =
-            |findings: &Findings, codes: &[Code]| findings.0.iter().any(|one| codes.contains(&one.code));
+        let has = |findings: &Findings, codes: &[Code]| {
+            findings.0.iter().any(|finding| codes.contains(&finding.code))
+        };
         if has(&self.blockers, &[Code::Zookeeper, Code::Version, Code::FeatureLevel, Code::TieredStorage]) {
             (Method::Mirroring, MIRROR)
         } else if has(&self.blockers, &[Code::Setting]) {

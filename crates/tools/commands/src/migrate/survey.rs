@@ -11,20 +11,20 @@ use client::cluster::Broker;
 use operations::Result;
 use tokio::task::JoinSet;
 
-/// A broker may advertise an address that cannot be reached from here.
+/// How long to wait for one node. A broker may advertise an address that cannot be reached from here.
 const NODE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Each topic's response has about 40 configs.
+/// How many topics are described at once. The response has about 40 configs for each.
 const TOPICS_PER_REQUEST: usize = 500;
 
 /// A fact, or why it could not be read.
-pub(super) type Seen<T> = Result<T, String>;
+pub(super) type Observed<T> = Result<T, String>;
 
 #[derive(Clone)]
 pub(super) struct ClusterFacts {
     pub(super) id: String,
     pub(super) features: BTreeMap<String, i16>,
     pub(super) brokers: Vec<BrokerFacts>,
-    pub(super) voters: Seen<Vec<i32>>,
+    pub(super) voters: Observed<Vec<i32>>,
     pub(super) topics: Vec<TopicFacts>,
 }
 
@@ -32,9 +32,9 @@ pub(super) struct ClusterFacts {
 pub(super) struct BrokerFacts {
     pub(super) id: i32,
     pub(super) address: String,
-    /// The highest `metadata.version` that its release supports, if it has that feature.
-    pub(super) highest_level: Seen<Option<i16>>,
-    pub(super) configs: Seen<BrokerConfigs>,
+    /// The highest `metadata.version` that the broker's release supports, if the release has that feature.
+    pub(super) highest_level: Observed<Option<i16>>,
+    pub(super) configs: Observed<BrokerConfigs>,
 }
 
 #[derive(Clone, Default)]
@@ -48,7 +48,7 @@ pub(super) struct BrokerConfigs {
 pub(super) struct TopicFacts {
     pub(super) name: Arc<str>,
     pub(super) partitions: Vec<PartitionFacts>,
-    /// `None` if they may not be described.
+    /// The topic's configs, or `None` if this user may not describe them.
     pub(super) configs: Option<TopicConfigs>,
 }
 
@@ -72,6 +72,7 @@ pub(super) async fn survey(admin: &Admin) -> Result<ClusterFacts> {
     }
     let mut brokers = tasks.join_all().await;
     brokers.sort_by_key(|broker| broker.id);
+
     let quorum = within_timeout(admin.describe_quorum()).await;
     Ok(ClusterFacts {
         id: description.cluster_id,
@@ -82,7 +83,7 @@ pub(super) async fn survey(admin: &Admin) -> Result<ClusterFacts> {
     })
 }
 
-async fn within_timeout<T>(request: impl Future<Output = Result<T, client::Error>>) -> Seen<T> {
+async fn within_timeout<T>(request: impl Future<Output = Result<T, client::Error>>) -> Observed<T> {
     match tokio::time::timeout(NODE_TIMEOUT, request).await {
         Ok(response) => response.map_err(|error| error.to_string()),
         Err(_) => Err(format!("no response within {} s", NODE_TIMEOUT.as_secs())),
@@ -96,7 +97,7 @@ async fn survey_broker(admin: Admin, broker: Broker) -> BrokerFacts {
         within_timeout(admin.describe_config(ResourceType::Broker, &name, true)),
         within_timeout(admin.describe_broker_configs(broker.id, &[SERVICE_URLS]))
     );
-    // Only Ottla knows that name.
+    // Only an Ottla broker has the config `SERVICE_URLS`.
     let is_ottla = services.is_ok_and(|entries| !entries.is_empty());
     BrokerFacts {
         id: broker.id.0,
@@ -107,7 +108,8 @@ async fn survey_broker(admin: Admin, broker: Broker) -> BrokerFacts {
     }
 }
 
-/// An entry's own source is that of its synonyms too, so only those tell which name is set where.
+/// Sorts a broker's configs into static and dynamic ones. An entry's source may stem from a synonym of another name,
+/// so only the synonyms show which name is set where.
 fn broker_configs(entries: &[ConfigEntry]) -> BrokerConfigs {
     let mut configs = BrokerConfigs::default();
     for entry in entries {

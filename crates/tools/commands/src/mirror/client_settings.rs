@@ -58,7 +58,7 @@ fn is_unused(name: &str, value: &str) -> bool {
     if SHARED.iter().any(|prefix| name.starts_with(prefix)) {
         return false;
     }
-    // An error says that the name is known, too.
+    // `set` returns `Ok(false)` only for an unknown name. An error means a known name with an invalid value.
     OTHER_CLIENTS.iter().any(|prefix| name.starts_with(prefix))
         || ProducerOptions::new("").set(name, value) != Ok(false)
         || ConsumerOptions::new("").set(name, value) != Ok(false)

@@ -14,7 +14,7 @@ use terminal::tool::Tool;
 use super::{PARTITION_COLUMNS, TIMEOUT, after_change, client_settings, losses, sentences};
 use crate::output::table;
 
-/// The tool.
+/// The definition of `kafka-cluster-mirrors`.
 pub const TOOL: Tool = Tool {
     name: "kafka-cluster-mirrors",
     about: "Creates, starts, stops and describes the mirrors of other clusters.",
@@ -53,10 +53,9 @@ const ACTIONS: [(&str, &[&str], &[&str]); 9] = [
 ];
 
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
-    let [(action, required, optional)] =
-        Vec::from_iter(ACTIONS.into_iter().filter(|one| arguments.has(one.0)))[..]
-    else {
-        return usage(format!("Give exactly one action: --{}.", ACTIONS.map(|one| one.0).join(", --")));
+    let given_actions = Vec::from_iter(ACTIONS.into_iter().filter(|(name, ..)| arguments.has(name)));
+    let [(action, required, optional)] = given_actions[..] else {
+        return usage(format!("Give exactly one action: --{}.", ACTIONS.map(|(name, ..)| name).join(", --")));
     };
     for flag in
         ["mirror", "mirror-config", "topics", "json", "failed"].iter().filter(|flag| !optional.contains(flag))
@@ -68,6 +67,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             ));
         }
     }
+
     let settings = arguments.get("mirror-config").map(read_properties).transpose()?.unwrap_or_default();
     let options = client_options(arguments, console)?;
     block_on(async {
@@ -112,6 +112,7 @@ async fn act(
         "pause" => mirror.act(Action::Pause, topics, |_| {}).await?,
         _ => mirror.act(Action::Resume { truncate: false, accept_loss: false }, topics, |_| {}).await?,
     };
+
     match status.problems() {
         problems if problems.is_empty() || action == "pause" => {
             Ok(describe(&[status.select(topics).map_err(after_change)?], arguments))
@@ -132,6 +133,7 @@ fn describe(mirrors: &[Status], arguments: &Arguments) -> String {
         }
         notes += &sentences(&status);
     }
+
     let rows = Json::from(rows);
     if arguments.has("json") {
         format!("{rows:#}")

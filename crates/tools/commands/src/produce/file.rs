@@ -51,18 +51,21 @@ impl FileFlags {
         Stream::new(self.key_field.clone())
     }
 
-    /// Returns the records of what [`Self::read`] has returned.
+    /// Converts the file contents that [`Self::read`] has returned to records.
     pub(super) fn records(
         &self,
         contents: Vec<Vec<u8>>,
         destination: &mut Destination<'_>,
     ) -> Result<Vec<Record>> {
         let mut options = files::Options::default();
-        (options.file_type, options.sheet, options.key_field) =
-            (self.file_type, self.sheet.clone(), self.key_field.clone());
-        (options.encoding, options.separator) = (self.encoding.clone(), self.separator.clone());
+        options.file_type = self.file_type;
+        options.sheet = self.sheet.clone();
+        options.key_field = self.key_field.clone();
+        options.encoding = self.encoding.clone();
+        options.separator = self.separator.clone();
         options.header_row = self.header_row;
         self.column_type.iter().try_for_each(|(column, kind)| options.column_types.set(column, kind))?;
+
         let mut records = Vec::new();
         for (path, bytes) in self.file.iter().zip(contents) {
             options.name = path.display().to_string();
@@ -86,6 +89,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
             FILE_MAX >> 20
         )));
     }
+
     let mut bytes = Vec::new();
     input.take(FILE_MAX as u64 + 1).read_to_end(&mut bytes).map_err(io_error(path))?;
     Ok(bytes)

@@ -29,7 +29,7 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// With a delimiter, a "line" is the text up to it.
+    /// Starts the thread that reads standard input. With a delimiter, a "line" is the text up to the next delimiter.
     pub(super) fn open(delimiter: Option<String>) -> Self {
         let mut linger = FIRST_BATCH_TIME;
         if io::stdin().is_terminal() {
@@ -46,11 +46,13 @@ impl Input {
         Self { lines, linger }
     }
 
-    /// Blocking is harmless here: the producer runs on the runtime's worker thread.
+    /// Waits for the next batch of lines. Blocking is harmless here, because the producer runs on the runtime's worker
+    /// thread.
     pub(super) fn next_batch(&mut self) -> Result<Batch> {
         let mut next = self.lines.recv().map_err(RecvTimeoutError::from);
         let bytes_max = if self.linger.is_zero() { LATER_BATCH_BYTES } else { FIRST_BATCH_BYTES };
         let deadline = Instant::now() + std::mem::take(&mut self.linger);
+
         let mut batch = Batch::default();
         let mut bytes = 0;
         loop {
@@ -74,6 +76,7 @@ fn read(delimiter: Option<&str>, sender: &SyncSender<io::Result<Line>>) -> io::R
     let send = |number: usize, line: Vec<u8>| {
         if line.is_empty() { Ok(()) } else { sender.send(Ok((number, line))).map_err(io::Error::other) }
     };
+
     let mut console = Console::standard();
     let mut pending = Vec::new();
     let mut number = 0;
@@ -83,6 +86,8 @@ fn read(delimiter: Option<&str>, sender: &SyncSender<io::Result<Line>>) -> io::R
             send(number, line)?;
             continue;
         };
+
+        // A delimiter may span lines, so the search begins within the end of the pending text.
         let mut searched = pending.len().saturating_sub(delimiter.len());
         let mut start = 0;
         pending.extend(line);

@@ -42,6 +42,7 @@ impl Bundle {
                 KeyPair::from_pem(&bundle.file("ca.key", || Ok(KeyPair::generate()?.serialize_pem()))?)?;
             Ok(ca_parameters()?.self_signed(&key)?.pem())
         })?;
+
         let (password, ca) = (bundle.admin_password()?, bundle.path("ca.pem"));
         let login = format!(
             "{} required username=\"admin\" password={};",
@@ -59,6 +60,7 @@ impl Bundle {
             ("ssl.truststore.location", &ca),
         ];
         bundle.file(ADMIN_FILE, || Ok(properties::write(common.into_iter().chain(java))))?;
+
         let librdkafka = [("sasl.username", "admin"), ("sasl.password", &password), ("ssl.ca.location", &ca)];
         bundle.file("admin.librdkafka.conf", || {
             Ok(common
@@ -117,6 +119,7 @@ impl Bundle {
         Ok(self.file("admin.password", || Ok(security::random_text()))?.trim().to_owned())
     }
 
+    /// Signs a new node certificate for these hosts. Returns the private key and the certificate as PEM.
     fn issue(&self, hosts: &[&str]) -> Result<String> {
         let ca_key = self
             .file("ca.key", || failed(format!("{} is needed to sign a certificate", self.path("ca.key"))))?;
@@ -141,10 +144,8 @@ pub(crate) fn create_file(path: &Path, contents: &str, is_secret: bool) -> Resul
 
 fn ca_parameters() -> Result<CertificateParams> {
     let mut ca = parameters("Ottla CA", &[], CA_DAYS)?;
-    (ca.is_ca, ca.key_usages) = (
-        IsCa::Ca(BasicConstraints::Constrained(0)),
-        vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign],
-    );
+    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(ca)
 }
 

@@ -36,19 +36,23 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     else {
         return usage(TOOL.about);
     };
-    let Some(operation) = Operation::parse(operation).filter(|one| kind.operations().contains(one)) else {
+    let Some(operation) =
+        Operation::parse(operation).filter(|operation| kind.operations().contains(operation))
+    else {
         return usage(format!("The operations on a {kind} are {:?}.", kind.operations()));
     };
     let subject = Subject::new(
         &Principal::user(user.strip_prefix("User:").unwrap_or(user)),
         arguments.parsed("host")?.unwrap_or([127, 0, 0, 1].into()),
     );
+
     let options = client_options(arguments, console)?;
     let (acls, policy) = block_on(async {
         let admin = connect(options, console).await?;
         let mut filter = AclFilter::any();
-        (filter.resource_type, filter.name, filter.pattern) =
-            (kind, Some(name.to_owned()), PatternType::Match);
+        filter.resource_type = kind;
+        filter.name = Some(name.to_owned());
+        filter.pattern = PatternType::Match;
         Ok((
             admin.describe_acls(filter).await?.into_iter().collect::<AclIndex>(),
             admin.authorizer_policy().await,
@@ -58,8 +62,9 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         console.error(format_args!("The broker does not reveal super.users and allow.everyone.if.no.acl.found; assuming their defaults."));
         Policy::default()
     });
-    let (decision, is_super_user) =
-        (acls.decide(&subject, operation, kind, name), policy.super_users.contains(&subject.principal));
+
+    let decision = acls.decide(&subject, operation, kind, name);
+    let is_super_user = policy.super_users.contains(&subject.principal);
     let is_allowed = is_super_user || policy.allows(decision);
     let reason = match decision {
         _ if is_super_user => "it is in super.users".to_owned(),
@@ -72,6 +77,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             text + &format!("\n    {acl}")
         }),
     };
+
     console.line(format_args!(
         "{}: {} from {} to {operation} {kind} {name}\n  {reason}",
         if is_allowed { "ALLOWED" } else { "DENIED" },

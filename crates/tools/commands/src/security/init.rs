@@ -53,6 +53,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let port @ 1..=65533 = arguments.parsed("port")?.unwrap_or(9092_u16) else {
         return usage("--port must be between 1 and 65533.");
     };
+
     let dir = arguments.get("dir").unwrap_or("ottla-security");
     let bundle = Bundle::create(
         Path::new(dir),
@@ -62,7 +63,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         .zip(&nodes)
         .take(if nodes.len() < 3 { 1 } else { 3 })
         .map(|(id, names)| format!("{id}@{}", address(names[0], port + 1)));
-    // Nodes that are added later join the same quorum.
+    // The voters are stored in a file, so that nodes that a later run adds join the same quorum.
     let voters = bundle.file("voters", || Ok(controllers.collect::<Vec<_>>().join(",")))?;
     let cluster_id =
         bundle.file("cluster.id", || Ok(metadata::format::draw_id(&mut SystemRandom).to_string()))?;
@@ -72,6 +73,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             Ok(topology(id, names[0], port, &voters, nodes.len()) + "\n" + &security)
         })?;
     }
+
     console.line(format_args!(
         "The CA, certificates and the user admin are in {dir}. Keep ca.key and admin.* secret.\n"
     ));
@@ -89,6 +91,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     Ok(())
 }
 
+/// Returns a node's settings apart from security: its roles, listeners, directories and replication defaults.
 fn topology(id: u16, host: &str, port: u16, voters: &str, nodes: usize) -> String {
     let is_controller = usize::from(id) <= voters.split(',').count();
     let listeners = |host: &str| {

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::output::{DryRun, Output, printable, warn};
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// For so long after a replacement, a running task may still be the old one.
+/// For this long after a sink is replaced, a running task may still be the old task.
 const RESTART_TIME: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -66,6 +66,7 @@ pub(super) async fn run(flags: Flags, session: &Session, output: &Output) -> Res
         sink.name = name;
     }
     sink.warnings.iter().for_each(warn);
+
     let name = &sink.name;
     let settings: Vec<_> = sink.config.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
     if flags.dry_run.shows(
@@ -76,6 +77,7 @@ pub(super) async fn run(flags: Flags, session: &Session, output: &Output) -> Res
     )? {
         return Ok(());
     }
+
     match connectors::save(session, name, &json!(sink.config), flags.replace).await {
         Err(error) if error.kind == ErrorKind::Conflict && !flags.replace => {
             return Err(Error::new(
@@ -87,6 +89,7 @@ pub(super) async fn run(flags: Flags, session: &Session, output: &Output) -> Res
     }
     let warnings = await_start(session, name, flags.replace).await?;
     warnings.iter().for_each(warn);
+
     let table = &sink.config["iceberg.tables"];
     let dead_letters = &sink.config["errors.deadletterqueue.topic.name"];
     let rows = if sink.upserts() { "keeps the last record of each key in" } else { "appends each record to" };
@@ -118,8 +121,8 @@ pub(super) async fn run(flags: Flags, session: &Session, output: &Output) -> Res
     )
 }
 
-/// Returns the task's warnings about the table, or reports a catalog that the worker cannot use. After a replacement, an error may still
-/// be that of the old configuration.
+/// Waits for the sink to start, and returns its task's warnings. A failing sink is an error at once, unless it was
+/// replaced: its error may then stem from the old configuration, and counts only after the timeout.
 async fn await_start(session: &Session, name: &str, is_replaced: bool) -> Result<Vec<String>> {
     let started = Instant::now();
     loop {
