@@ -27,9 +27,9 @@ pub struct User {
 pub struct AclRow {
     /// Such as `User:alice`.
     pub principal: String,
-    /// Whether it allows or denies.
+    /// Whether the ACL allows or denies.
     pub permission: String,
-    /// What it allows or denies.
+    /// The operation that is allowed or denied.
     pub operation: String,
     /// The type of the resource.
     pub resource_type: String,
@@ -41,13 +41,14 @@ pub struct AclRow {
     pub host: String,
 }
 
-/// One quota of an entity, as it is listed and as backups store it. A restore's journal names it by its JSON.
+/// One quota of an entity, as it is listed and as backups store it. The journal of a restore identifies a quota by
+/// this JSON.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QuotaRow {
     /// Such as `producer_byte_rate`.
     pub quota: String,
-    /// `None` if it is not finite, which JSON cannot express.
+    /// The limit, or `None` if it is not finite, which JSON cannot express.
     pub value: Option<f64>,
     /// The entity's user, or `<default>`.
     pub user: Option<String>,
@@ -134,7 +135,8 @@ pub fn acl_row(acl: Acl) -> AclRow {
     }
 }
 
-/// Reads one exact ACL. `ANY` and `MATCH` are refused, so that deleting it deletes no other.
+/// Parses one exact ACL, after applying `clean` to each field. `ANY` and `MATCH` are refused, because as a filter for
+/// deletion they would match other ACLs too.
 fn parse_acl(row: &Json, clean: fn(&str) -> &str) -> Result<Acl> {
     let text = |field: &str, default: &'static str| {
         row[field].as_str().map(clean).filter(|text| !text.is_empty()).unwrap_or(default)
@@ -145,14 +147,14 @@ fn parse_acl(row: &Json, clean: fn(&str) -> &str) -> Result<Acl> {
             .filter(|_| !is_filter)
             .ok_or_else(|| Error::invalid(format!("'{text}' is not a valid {field}.")))
     }
+
     let resource_type = code("resource type", text("resource_type", ""), ResourceType::parse)?;
-    let (name, principal) = (
-        text("name", if resource_type == ResourceType::Cluster { acl::CLUSTER } else { "" }),
-        text("principal", ""),
-    );
+    let name = text("name", if resource_type == ResourceType::Cluster { acl::CLUSTER } else { "" });
+    let principal = text("principal", "");
     if name.is_empty() || principal.is_empty() {
         return Err(Error::invalid("An ACL needs a principal and the name of a resource."));
     }
+
     Ok(Acl::new(
         (resource_type, name.to_owned(), code("pattern", text("pattern", "literal"), PatternType::parse)?),
         (
@@ -183,6 +185,7 @@ pub async fn create_acls(session: &Session, rows: &[Json]) -> Result<Vec<String>
         }
     }
     warnings.dedup();
+
     create_cleaned_acls(session, rows, str::trim).await?;
     Ok(warnings)
 }
@@ -245,7 +248,8 @@ pub async fn quotas(session: &Session) -> Result<Vec<QuotaRow>> {
     Ok(quota_rows(session.admin().await?.describe_client_quotas().await?))
 }
 
-/// Returns whether [`set_quota`] would take the entity's row for that of another entity.
+/// Returns whether the entity has an empty name or the name `<default>`, so that [`set_quota`] would take its row for
+/// another entity's.
 pub fn is_ambiguous(entity: &QuotaEntity) -> bool {
     entity.values().flatten().any(|name| ["", DEFAULT].contains(&name.as_str()))
 }
@@ -274,11 +278,8 @@ pub fn quota_rows(entities: BTreeMap<QuotaEntity, BTreeMap<String, f64>>) -> Vec
 /// The cluster's reason to refuse it.
 pub async fn set_quota(session: &Session, row: &Json, value: Option<f64>) -> Result<()> {
     let part = |(field, kind): (&str, &str)| {
-        Some((
-            kind.to_owned(),
-            Some(row[field].as_str().filter(|name| !name.is_empty())?.to_owned())
-                .filter(|name| name != DEFAULT),
-        ))
+        let name = row[field].as_str().filter(|name| !name.is_empty())?;
+        Some((kind.to_owned(), (name != DEFAULT).then(|| name.to_owned())))
     };
     let entity: QuotaEntity = ENTITIES.into_iter().filter_map(part).collect();
     if entity.is_empty() {

@@ -16,7 +16,7 @@ use crate::{Error, ErrorKind, Result, Session};
 
 /// How long one poll waits for records.
 pub const POLL_TIMEOUT: Duration = Duration::from_millis(20);
-/// A reader can be canceled between two records that take this long.
+/// How long records are passed to a callback before the task yields, so that a slow reader can be canceled.
 const TIME_SLICE: Duration = Duration::from_millis(100);
 /// The end of a span that follows the log.
 pub const UNBOUNDED: i64 = i64::MAX;
@@ -43,7 +43,7 @@ impl Span {
         self.to.saturating_sub(self.from).max(0)
     }
 
-    /// Returns whether it has no offsets.
+    /// Returns whether the span has no offsets.
     pub fn is_empty(&self) -> bool {
         self.to <= self.from
     }
@@ -94,7 +94,7 @@ impl Reader {
         Ok(Self { consumer, topic: topic.into(), open: BTreeMap::new(), last_progress: Instant::now() })
     }
 
-    /// Names a partition of its topic.
+    /// Returns the partition with this index in the reader's topic.
     pub fn partition(&self, index: i32) -> TopicPartition {
         TopicPartition::new(self.topic.clone(), index)
     }
@@ -125,7 +125,8 @@ impl Reader {
         self.open.values().filter_map(of_span).filter(|offsets| *offsets > 0).sum()
     }
 
-    /// Follows these partitions and no others. One that is new is read from its start, and the others keep their positions.
+    /// Follows these partitions and no others. A new partition is read from its start, and the others keep their
+    /// positions.
     ///
     /// # Errors
     /// The consumer is closed.
@@ -141,31 +142,33 @@ impl Reader {
         Ok(self.consumer.assign(partitions)?)
     }
 
-    /// Passes the next records to `take`. After it breaks, `open` is what was not passed, and the reader must be started again.
+    /// Passes the next records to `take`. If `take` breaks, [`Self::open`] holds what was not passed, and the reader
+    /// must be started again.
     ///
     /// # Errors
     /// A failed fetch, or a partition that makes no progress.
     pub async fn poll(&mut self, mut take: impl FnMut(ConsumerRecord) -> ControlFlow<()>) -> Result<()> {
-        let asked = Instant::now();
+        let poll_started = Instant::now();
         let records = self.consumer.poll(POLL_TIMEOUT).await?;
         let mut has_moved = !records.is_empty();
         let mut records = records.into_iter();
         while records.len() > 0 {
-            // `take` can evaluate a user's filter.
+            // `take` may evaluate a user's filter, which can be slow, so it runs off the async workers.
             if off_workers(|| self.pass(&mut records, &mut take)).is_break() {
                 self.open.retain(|_, span| !span.is_empty());
                 return Ok(());
             }
             tokio::task::yield_now().await;
         }
-        // The position also moves past markers, aborted transactions and compacted records.
+
+        // The consumer's position also moves past markers, aborted transactions and compacted records, which `take` never sees.
         for span in self.open.values_mut() {
             let partition = TopicPartition::new(self.topic.clone(), span.partition);
-            let asked = self.consumer.position(&partition);
+            let position = self.consumer.position(&partition);
             let position = match span.to {
-                // A partition that is gone has none, and must not hold up the others.
-                UNBOUNDED => asked.now_or_never().transpose()?.map_or(span.from, |offset| offset.0),
-                _ => asked.await?.0,
+                // A followed partition that was deleted has no position, and must not hold up the others.
+                UNBOUNDED => position.now_or_never().transpose()?.map_or(span.from, |offset| offset.0),
+                _ => position.await?.0,
             };
             has_moved |= position > span.from || span.to == UNBOUNDED;
             span.from = span.from.max(position);
@@ -174,12 +177,13 @@ impl Reader {
             }
         }
         self.open.retain(|_, span| !span.is_empty());
+
         if has_moved {
             self.last_progress = Instant::now();
         }
         match self.open.values().next() {
             Some(span)
-                if asked.saturating_duration_since(self.last_progress)
+                if poll_started.saturating_duration_since(self.last_progress)
                     > 3 * self.consumer.cluster().options().api_timeout =>
             {
                 Err(Error::new(
@@ -218,7 +222,8 @@ impl Reader {
 
     /// Removes from `spans`, which are of different partitions, the parts that hold the `count` newest or oldest records, and returns them.
     ///
-    /// Offsets do not tell where these are, because compaction and transactions leave gaps. So growing windows are read.
+    /// Offsets do not show where those records are, because compaction and transactions leave gaps. So windows of
+    /// growing size are read.
     ///
     /// # Errors
     /// Those of [`Self::poll`].
@@ -252,20 +257,23 @@ impl Reader {
             unread.retain(|span| !span.is_empty() && found[&span.partition].len() < count);
             window = window.max(window.saturating_mul(8).min(1 << 20));
         }
-        // A merge that takes each partition in order, so that what is left of it is one span.
-        let rank = |partition: i32, place: usize| {
-            found[&partition].get(place).map(|(time, _)| {
-                (if newest { *time } else { time.saturating_neg() }, std::cmp::Reverse(place), partition)
+
+        // Merge the partitions by timestamp. Each partition is taken in offset order, so that what is left of it is one span.
+        let rank = |partition: i32, index: usize| {
+            found[&partition].get(index).map(|(time, _)| {
+                (if newest { *time } else { time.saturating_neg() }, std::cmp::Reverse(index), partition)
             })
         };
         let mut heads: std::collections::BinaryHeap<_> =
             found.keys().filter_map(|partition| rank(*partition, 0)).collect();
         let mut taken = BTreeMap::new();
         for _ in 0..count {
-            let Some((_, std::cmp::Reverse(place), partition)) = heads.pop() else { break };
-            taken.insert(partition, place + 1);
-            heads.extend(rank(partition, place + 1));
+            let Some((_, std::cmp::Reverse(index), partition)) = heads.pop() else { break };
+            taken.insert(partition, index + 1);
+            heads.extend(rank(partition, index + 1));
         }
+
+        // Cut each span after its last chosen record. A span whose records were all chosen is taken whole.
         let page = spans.iter_mut().map(|span| {
             let (records, taken) =
                 (&found[&span.partition], taken.get(&span.partition).copied().unwrap_or(0));

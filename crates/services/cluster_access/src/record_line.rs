@@ -13,7 +13,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{Error, Result};
 
-/// Returns a record's line, without its end.
+/// Returns a record's line, without a line break.
 pub fn line(record: &ConsumerRecord) -> String {
     fields(record).to_string()
 }
@@ -66,6 +66,7 @@ pub fn record_of(topic: &str, line: &Json) -> Result<Record> {
         Json::String(text) => Some(Some(Bytes::from(text.clone()))),
         other => Some(Some(BASE64.decode(other["base64"].as_str()?).ok()?.into())),
     };
+
     let record = || {
         let headers = line["headers"]
             .as_array()?

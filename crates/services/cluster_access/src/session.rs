@@ -13,9 +13,10 @@ use tokio::sync::OnceCell;
 
 use crate::{Error, ErrorKind, Result, needs_services};
 
-/// These operations are interactive, so they time out sooner than Kafka's 60 s.
+/// The timeout of Kafka requests. These operations are interactive, so they time out sooner than Kafka's 60 s.
 const API_TIMEOUT: Duration = Duration::from_secs(30);
-/// The cluster's `max.message.bytes` decides, not the client.
+/// The producer's limit for a record. It is high, so that the cluster's `max.message.bytes` decides and not the
+/// client.
 const RECORD_MAX: usize = 100 << 20;
 const USER_INFO: &str = "basic.auth.user.info";
 
@@ -35,7 +36,7 @@ impl Service {
     /// All services.
     pub const ALL: [Self; 3] = [Self::Registry, Self::Connect, Self::Sql];
 
-    /// The setting that holds its URL.
+    /// The name of the setting that holds the service's URL.
     pub fn setting(self) -> &'static str {
         ["schema.registry.url", "connect.url", "sql.url"][self as usize]
     }
@@ -45,11 +46,11 @@ impl Service {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Need {
-    /// It works with the broker, and can do without the service.
+    /// The command needs the broker, and can do without the service.
     Optional,
-    /// It works with the service, and can do without the broker.
+    /// The command needs the service, and can do without the broker.
     Required,
-    /// As `Required`, and it passes on the logins of its own users.
+    /// Like `Required`, for a server that passes the logins of its own users on to the service.
     ForUsers,
 }
 
@@ -58,14 +59,14 @@ pub enum Need {
 #[cfg_attr(not(feature = "services"), expect(dead_code, reason = "only HTTP requests read `credential`"))]
 pub struct Target {
     kafka: Secured,
-    /// An empty URL turns its service off.
+    /// The URL of each [`Service`], by its index. An empty URL turns the service off.
     urls: [Option<String>; 3],
     /// Why a service that the cluster has, or may have, is not in `urls`.
     problems: [Option<String>; 3],
     credential: Option<Credential>,
 }
 
-/// What the HTTP services receive.
+/// The credential that is sent to the HTTP services.
 #[derive(Clone)]
 #[cfg_attr(not(feature = "services"), expect(dead_code, reason = "only HTTP requests read it"))]
 enum Credential {
@@ -75,8 +76,8 @@ enum Credential {
 }
 
 impl Target {
-    /// Takes the settings of a Kafka client, the URLs of services and `basic.auth.user.info` out of `properties`. The client's may have
-    /// the prefix `client.`. Its trust store also applies to the services.
+    /// Takes the settings of a Kafka client, the URLs of services and `basic.auth.user.info` out of `properties`. The
+    /// client's settings may have the prefix `client.`. The client's trust store also applies to the services.
     ///
     /// # Errors
     /// An invalid value.
@@ -87,6 +88,7 @@ impl Target {
             properties.extract_if(.., |name, _| name.starts_with("client.") && name != "client.id").collect();
         properties
             .extend(prefixed.into_iter().map(|(name, value)| (name["client.".len()..].to_owned(), value)));
+
         let mut kafka =
             Secured::from(ClientOptions { api_timeout: API_TIMEOUT, ..ClientOptions::new("127.0.0.1:9092") });
         for (name, value) in properties.clone() {
@@ -94,6 +96,7 @@ impl Target {
                 properties.remove(&name);
             }
         }
+
         let mut for_services = Service::ALL.map(Service::setting).into_iter().chain([USER_INFO]);
         if !cfg!(feature = "services")
             && let Some(name) =
@@ -114,7 +117,7 @@ impl Target {
         })
     }
 
-    /// The options of its Kafka clients.
+    /// The options of the Kafka clients for this cluster.
     pub fn kafka(&self) -> &Secured {
         &self.kafka
     }
@@ -173,10 +176,11 @@ impl Target {
             return Err(Error::invalid("A login needs security.protocol=SASL_SSL or SASL_PLAINTEXT."));
         }
         let wrong = Error::new(ErrorKind::Unauthenticated, "The user name or password is wrong.");
-        // PLAIN separates its fields by NUL.
+        // SASL/PLAIN separates its fields by NUL, so a NUL in the input could inject a field.
         if [user, password].iter().any(|text| text.is_empty() || text.contains('\0')) {
             return Err(wrong);
         }
+
         let settings = self.kafka.security.properties();
         let mut mechanisms = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
         mechanisms
@@ -203,7 +207,8 @@ impl Target {
                 "Kafka does not accept the token of your login. See the broker's log.",
             )
         };
-        // Without SASL nothing would verify the token. Other characters could add SASL extensions.
+        // Without SASL, nothing would verify the token. A character outside the token syntax could add SASL
+        // extensions.
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte);
         if !self.protocol().starts_with("SASL_") || token.is_empty() || !token.bytes().all(is_valid) {
             return Err(rejected());
@@ -258,7 +263,7 @@ impl Session {
         Self::new(target)
     }
 
-    /// What it connects to.
+    /// The cluster and services that the session connects to.
     pub fn target(&self) -> &Target {
         &self.target
     }
@@ -282,8 +287,10 @@ impl Session {
     /// The options of [`Self::producer`].
     pub fn producer_options(&self) -> Secured<client::ProducerOptions> {
         let mut options = self.target.kafka.producer();
-        (options.max_request_size, options.buffer_memory) = (RECORD_MAX, RECORD_MAX);
-        (options.max_block, options.linger) = (2 * API_TIMEOUT, Duration::from_millis(1));
+        options.max_request_size = RECORD_MAX;
+        options.buffer_memory = RECORD_MAX;
+        options.max_block = 2 * API_TIMEOUT;
+        options.linger = Duration::from_millis(1);
         options
     }
 }

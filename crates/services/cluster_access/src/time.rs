@@ -25,6 +25,7 @@ pub fn parse(text: &str) -> Result<i64> {
         let time = time.or_else(|| Some(civil::Date::strptime("%Y-%m-%d", &text).ok()?.into()))?;
         Some(Offset::UTC.to_timestamp(time).ok()?.as_millisecond())
     };
+
     age.or_else(|| text.parse().ok())
         .or_else(|| Some(text.parse::<Timestamp>().ok()?.as_millisecond()))
         .or_else(local)

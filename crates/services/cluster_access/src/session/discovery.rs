@@ -3,7 +3,8 @@
 //!
 //! An address may lead elsewhere, as through a tunnel or a container's port mapping, so each is checked before use.
 //!
-//! Invariant: a login goes to a published address only if both it and the broker are reached over TLS or loopback.
+//! Invariant: a login goes to a published address only if both that address and the broker are reached over TLS or
+//! loopback.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -21,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{API_TIMEOUT, Need, Service, Session, Target};
 use crate::{Error, ErrorKind, Result};
 
-/// A firewall may drop the connection without a reply.
+/// How long to wait for a connection. A firewall may drop it without a reply.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_MAX: usize = 64 << 10;
@@ -52,6 +53,7 @@ impl Published {
         entries.find(|(name, _)| *name == service.name()).map(|(_, url)| url)
     }
 
+    /// Returns a service's URL. A wildcard address in it is replaced by the broker's host.
     fn url(&self, service: Service) -> Option<Url> {
         let mut url = Url::parse(self.entry(service)?).ok()?;
         if ip_address(url.host_str()?).is_some_and(|address| address.is_unspecified()) {
@@ -90,7 +92,8 @@ impl Service {
         [8081, 8083, 8088][self as usize]
     }
 
-    /// The path of a response that names its cluster, and the JSON pointer to the id.
+    /// The path of an endpoint that names the service's cluster, and the JSON pointer to the cluster id in its
+    /// response.
     fn cluster_id_location(self) -> (&'static str, &'static str) {
         match self {
             Self::Registry => ("/v1/metadata/id", "/scope/clusters/kafka-cluster"),
@@ -101,7 +104,7 @@ impl Service {
 }
 
 impl Target {
-    /// Returns the user and password with which it logs in to Kafka, as they are written in a URL.
+    /// Returns the user and password of the Kafka login, encoded as in a URL.
     fn kafka_user_info(&self) -> Option<String> {
         let settings = self.kafka.security.properties();
         let user_info =
@@ -128,11 +131,13 @@ impl Session {
         if missing.is_empty() {
             return Ok(());
         }
+
         let published = if need == Need::Optional {
             Ok(self.ask_broker().await?)
         } else {
             self.ask_broker_if_reachable().await
         };
+
         for service in missing {
             let mut found = self.find(service, &published, need).await;
             if let (Err(_), Ok(first)) = (&found, &published)
@@ -151,17 +156,19 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the addresses at which the brokers have published these services, without those that have never been used: a
-    /// request would start them. If no broker knows of a service, its usual port is a candidate. A named URL is the only one.
+    /// Returns the addresses at which the brokers have published these services. Services that have never been used
+    /// are left out, because a request would start them. If no broker knows of a service, its usual port is a
+    /// candidate. If the user has named a URL, that is the only candidate.
     ///
     /// # Errors
     /// No broker responds in time.
     pub async fn candidates(&self, services: &[Service]) -> Result<Vec<Candidate>> {
-        // Earlier releases have only the second.
+        // Brokers of earlier releases have only `SERVICE_URLS`.
         let all = self.ask_all_brokers(&[reports::findings::USED_SERVICES_CONFIG, SERVICE_URLS]).await?;
         if all.is_empty() && services.iter().any(|service| self.target.urls[*service as usize].is_none()) {
             return Err(unavailable("no broker has said in time where the services are".to_owned()));
         }
+
         let mut candidates = Vec::new();
         for &service in services {
             let is_known = all.iter().any(|published| published.entry(service).is_some());
@@ -170,10 +177,11 @@ impl Session {
                 continue;
             }
             let mut seen = BTreeSet::new();
-            let distinct = all
-                .iter()
-                .filter(|one| one.url(service).is_some_and(|url| seen.insert((url, &one.broker_host))));
-            candidates.extend(distinct.map(|published| Candidate { service, published: published.clone() }));
+            for published in &all {
+                if published.url(service).is_some_and(|url| seen.insert((url, &published.broker_host))) {
+                    candidates.push(Candidate { service, published: published.clone() });
+                }
+            }
         }
         Ok(candidates)
     }
@@ -186,13 +194,14 @@ impl Session {
             self.ask_all_brokers(&[reports::findings::USED_SERVICES_CONFIG])
         );
         let Ok((all, used)) = asked else { return false };
-        let is_own = |one: &Published| {
-            one.url(service).is_some_and(|url| url == own)
-                || one.entry(service).is_some_and(|url| Url::parse(url).as_ref() == Ok(&own))
+
+        let is_own = |broker: &Published| {
+            broker.url(service).is_some_and(|url| url == own)
+                || broker.entry(service).is_some_and(|url| Url::parse(url).as_ref() == Ok(&own))
         };
         all.iter().any(is_own)
-            && used.iter().any(|one| one.entry(service) == Some(""))
-            && used.iter().all(|one| one.url(service).is_none())
+            && used.iter().any(|broker| broker.entry(service) == Some(""))
+            && used.iter().all(|broker| broker.url(service).is_none())
     }
 
     /// Returns, for each broker that responds in time, the first of these configs that it has.
@@ -217,11 +226,13 @@ impl Session {
         Ok(join_all(Vec::from_iter(brokers.iter().map(ask))).await.into_iter().flatten().collect())
     }
 
-    /// A node that shuts down stops its services before its broker.
+    /// Tries the addresses that other brokers publish. The first broker's may fail because a node that shuts down
+    /// stops its services before its broker.
     async fn find_on_other_broker(&self, service: Service, first: &Published, need: Need) -> Option<String> {
         let failed = first.url(service)?;
         let all = timeout(RESPONSE_TIMEOUT, self.ask_all_brokers(&[SERVICE_URLS])).await.ok()?.ok()?;
-        let others = all.iter().filter_map(|one| Some((one, one.url(service).filter(|url| *url != failed)?)));
+        let others =
+            all.iter().filter_map(|broker| Some((broker, broker.url(service).filter(|url| *url != failed)?)));
         for (published, url) in Vec::from_iter(others.take(OTHER_BROKERS_MAX)) {
             if let Ok(url) = self.check_published(service, &url, published, need).await {
                 return Some(url);
@@ -243,7 +254,7 @@ impl Session {
         Ok(target.url(service).is_some().then(|| Self::new(target)))
     }
 
-    /// Returns `None` if the cluster has no such service.
+    /// Returns the checked URL of a service, or `None` if the cluster has no such service.
     async fn find(
         &self,
         service: Service,
@@ -273,6 +284,7 @@ impl Session {
         }
     }
 
+    /// Asks any broker where its services are. While the config has no value yet, the request is repeated.
     async fn ask_broker(&self) -> Result<Published> {
         let cluster = self.admin().await?.cluster();
         let resource = DescribeConfigsResource {
@@ -281,9 +293,10 @@ impl Session {
             configuration_keys: Some(vec![SERVICE_URLS.to_owned()]),
         };
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+
         let connection = cluster.any_connection().await?;
         let deadline = Instant::now() + API_TIMEOUT;
-        // Other brokers deny the request, lack the API or omit the config.
+        // A broker that publishes no services denies the request, lacks the API or omits the config.
         while Instant::now() < deadline
             && let Ok(response) = connection.call(&request, API_TIMEOUT).await
         {
@@ -302,21 +315,24 @@ impl Session {
         Ok(Published::default())
     }
 
-    /// The client alone would retry refused connections until its timeout.
+    /// Like [`Self::ask_broker`], but fails at once if no broker accepts a connection. The client alone would retry
+    /// until its timeout.
     async fn ask_broker_if_reachable(&self) -> Result<Published> {
         let servers = &self.target.kafka.bootstrap_servers;
-        // Elsewhere only the broker can say where the services are.
-        let patience = if self.target.is_default_address() { RESPONSE_TIMEOUT } else { API_TIMEOUT };
+        // For the default address, the usual ports remain to be tried, so the wait is short. Elsewhere only the broker
+        // knows the services.
+        let response_timeout = if self.target.is_default_address() { RESPONSE_TIMEOUT } else { API_TIMEOUT };
         for server in servers {
             if connect(server).await.is_ok() {
-                let asked = timeout(patience, self.ask_broker()).await;
+                let asked = timeout(response_timeout, self.ask_broker()).await;
                 return asked.map_err(|_| unavailable(format!("{server} does not respond.")))?;
             }
         }
         Err(unavailable(format!("{} accepts no connections.", servers.join(","))))
     }
 
-    /// Returns the URL to use. If the service needs a login and none is configured, it has that of Kafka.
+    /// Checks a published address and returns the URL to use. If the service needs a login and none is configured, the
+    /// URL contains the Kafka login.
     async fn check_published(
         &self,
         service: Service,
@@ -334,16 +350,18 @@ impl Session {
         if has_login && !is_protected {
             return Err(Unusable::Insecure);
         }
-        // Unless the broker's host is this machine, any local program may have that port.
-        let is_doubtful = is_service_local && !is_broker_local;
+
+        // A loopback address that a remote broker publishes may be any program on this machine, so it gets no login.
+        let is_remote_loopback = is_service_local && !is_broker_local;
         let (path, pointer) = service.cluster_id_location();
         let is_own = |body: &Json| {
             body.pointer(pointer)
                 .and_then(Json::as_str)
                 .is_some_and(|id| Some(id) == published.cluster_id.as_deref())
         };
+
         let mut base = origin(url);
-        let mut probe = self.probe(service, &base, path, !is_doubtful).await;
+        let mut probe = self.probe(service, &base, path, !is_remote_loopback).await;
         let may_need_login = match &probe {
             Probe::Response(status, body) => *status == StatusCode::UNAUTHORIZED && is_refusal(*status, body),
             Probe::Slow => true,
@@ -351,7 +369,7 @@ impl Session {
         };
         if may_need_login
             && is_protected
-            && !is_doubtful
+            && !is_remote_loopback
             && !has_login
             && need != Need::ForUsers
             && let Some(user_info) = self.target.kafka_user_info()
@@ -359,14 +377,15 @@ impl Session {
             base = base.replacen("://", &format!("://{user_info}@"), 1);
             probe = self.probe(service, &base, path, false).await;
         }
+
         match probe {
             Probe::Response(_, body) if is_own(&body) => Ok(base),
-            _ if is_doubtful => Err(Unusable::RemoteLoopback),
+            _ if is_remote_loopback => Err(Unusable::RemoteLoopback),
             Probe::Unreachable(reason) => Err(Unusable::Unreachable(reason)),
             Probe::Response(StatusCode::UNAUTHORIZED, _) if need == Need::Optional => {
                 Err(Unusable::NeedsLogin)
             }
-            // The command's own request reports these.
+            // The address is accepted, and the command's own request then reports the delay or the refusal.
             Probe::Slow => Ok(base),
             Probe::Response(status, body) if is_refusal(status, &body) => Ok(base),
             Probe::Response(..) => Err(Unusable::Foreign),
@@ -397,6 +416,7 @@ impl Session {
         if let Err(error) = connect(&format!("{host}:{port}")).await {
             return Probe::Unreachable(error.to_string());
         }
+
         let mut target = self.target.clone();
         target.urls[service as usize] = Some(base.to_owned());
         if !sends_login {

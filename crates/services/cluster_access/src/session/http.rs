@@ -28,13 +28,14 @@ impl Service {
         ["The schema registry", "Kafka Connect", "The SQL server"][self as usize]
     }
 
-    /// Its name in `ottla.services` and in flags.
+    /// The service's name in `ottla.services` and in flags.
     pub fn name(self) -> &'static str {
         ["registry", "connect", "sql"][self as usize]
     }
 }
 
 impl Target {
+    /// Returns the Kafka client's TLS trust settings if the service uses HTTPS, and otherwise none.
     fn trust(&self, service: Service) -> impl Iterator<Item = (String, String)> {
         let is_https = self.url(service).is_some_and(|url| url.starts_with("https:"));
         let is_trust = move |name: &str| {
@@ -66,8 +67,8 @@ impl Session {
             Ok(RegistryClient::from_properties(&trust.chain([url]).chain(user).collect())?)
         };
         let waits = self.clients.waits_for_registry.load(Ordering::Relaxed);
-        let patience = if waits { self.target.kafka.api_timeout } else { Duration::ZERO };
-        Ok(self.clients.registry.get_or_init(create).clone()?.retry_outages_for(patience))
+        let retry_time = if waits { self.target.kafka.api_timeout } else { Duration::ZERO };
+        Ok(self.clients.registry.get_or_init(create).clone()?.retry_outages_for(retry_time))
     }
 
     /// Makes later clients from [`Self::registry`] wait for a registry that is restarting, as long as for a broker.
@@ -87,7 +88,7 @@ impl Session {
         })
     }
 
-    /// Returns the response, whatever its status.
+    /// Sends a request to a service and returns the response, whatever its status.
     pub(super) async fn request(
         &self,
         service: Service,
@@ -106,6 +107,7 @@ impl Session {
                     .map_err(|error| Error::invalid(error.to_string())),
             }
         });
+
         let mut request = client.clone()?.request(method, format!("{url}{path}"));
         match &self.target.credential {
             Some(Credential::Basic(info)) if let Some((user, password)) = info.split_once(':') => {
@@ -117,6 +119,7 @@ impl Session {
         if let Some(body) = body {
             request = request.header("content-type", "application/json").body(body.to_string());
         }
+
         let response = tokio::time::timeout(HTTP_TIMEOUT, request.send())
             .await
             .map_err(|error| unavailable(error.to_string()))?;
@@ -138,13 +141,15 @@ impl Session {
         let status = response.status();
         let kind = match status.as_u16() {
             200..300 => return Ok(response),
-            // The Kafka login is still valid, so this is no reason to end it.
+            // A service's 401 is not `Unauthenticated`, because callers end the login on that, and the Kafka login is
+            // still valid.
             401 | 403 => ErrorKind::Denied,
             404 => ErrorKind::NotFound,
             409 => ErrorKind::Conflict,
             400..500 => ErrorKind::Invalid,
             _ => ErrorKind::Unavailable,
         };
+
         let body: Json =
             serde_json::from_slice(&http_server::read_body(response, RESPONSE_MAX).await.unwrap_or_default())
                 .unwrap_or_default();
