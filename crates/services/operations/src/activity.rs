@@ -19,11 +19,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct Activity {
-    /// The clients, those that send the most bytes first.
+    /// The clients, in descending order of the bytes that they send.
     pub clients: Vec<ClientActivity>,
-    /// The same, with all client ids of one user and address in one row.
+    /// Like `clients`, with all client ids of one user and address in one row.
     pub addresses: Vec<ClientActivity>,
-    /// The topics that the caller may describe, in the same order.
+    /// The topics that the caller may describe, in descending order of the bytes written to them.
     pub topics: Vec<TopicActivity>,
     /// The brokers whose share is missing.
     pub not_measured: Vec<UnmeasuredBroker>,
@@ -33,27 +33,27 @@ pub struct Activity {
 #[derive(Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct ClientActivity {
-    /// The name of its principal.
+    /// The name of the client's principal.
     pub user: String,
-    /// A `*` stands for several ids.
+    /// The client id. A `*` stands for several ids.
     pub client_id: String,
-    /// Its IP address.
+    /// The client's IP address.
     pub address: String,
-    /// The name and version of its library, if it has sent them.
+    /// The name and version of the client's library, if the client has sent them.
     pub library: String,
-    /// The bytes of its requests.
+    /// The bytes of the client's requests.
     pub bytes_in: f64,
-    /// The bytes of its responses.
+    /// The bytes of the responses to the client.
     pub bytes_out: f64,
-    /// Its requests.
+    /// The number of requests.
     pub requests: f64,
-    /// Its responses with an error.
+    /// The number of responses with an error.
     pub errors: f64,
-    /// The milliseconds for which quotas mute its connections.
+    /// The milliseconds for which quotas mute the client's connections.
     pub throttle_ms: f64,
-    /// Its open connections.
+    /// The number of open connections.
     pub connections: i64,
-    /// The producer ids that it is given.
+    /// The number of producer ids that the client is given.
     pub producer_ids: f64,
 }
 
@@ -61,7 +61,7 @@ pub struct ClientActivity {
 #[derive(Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct TopicActivity {
-    /// Its name.
+    /// The topic's name.
     pub topic: String,
     /// The bytes that producers append.
     pub bytes_in: f64,
@@ -69,9 +69,9 @@ pub struct TopicActivity {
     pub bytes_out: f64,
     /// The records that producers append.
     pub records_in: f64,
-    /// The batches that it gets, and the fetches that return records.
+    /// The number of produced batches, plus that of the fetches that return records.
     pub requests: f64,
-    /// The batches that it refuses.
+    /// The number of refused batches.
     pub errors: f64,
 }
 
@@ -79,13 +79,13 @@ pub struct TopicActivity {
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct UnmeasuredBroker {
-    /// Its id.
+    /// The broker's id.
     pub broker: i32,
-    /// Why it has none.
+    /// Why the broker has no figures.
     pub reason: String,
 }
 
-/// Asks every broker.
+/// Asks every broker for its recent activity, and sums the responses.
 ///
 /// # Errors
 /// The cluster does not respond, or the caller lacks Describe on the cluster.
@@ -96,6 +96,7 @@ pub async fn measure(session: &Session) -> Result<Activity> {
     let brokers = Vec::from_iter(metadata.brokers.values());
     let responses = join_all(Vec::from_iter(brokers.iter().map(|broker| ask(admin, broker))));
     let (responses, mut not_measured) = tokio::join!(responses, fenced_brokers(admin));
+
     let mut sums = Sums::default();
     for (broker, response) in brokers.iter().zip(responses) {
         let reason = match response {
@@ -106,8 +107,12 @@ pub async fn measure(session: &Session) -> Result<Activity> {
                 ));
             }
             Ok(DescribeClusterResponse { active_clients: Some(clients), active_topics, .. }) => {
-                clients.into_iter().for_each(|client| sums.add_client(client));
-                active_topics.into_iter().for_each(|topic| sums.add_topic(topic));
+                for client in clients {
+                    sums.add_client(client);
+                }
+                for topic in active_topics {
+                    sums.add_topic(topic);
+                }
                 continue;
             }
             Ok(_) | Err(client::Error::Unsupported(_)) => {
@@ -117,16 +122,17 @@ pub async fn measure(session: &Session) -> Result<Activity> {
         };
         not_measured.push(UnmeasuredBroker { broker: broker.id.0, reason });
     }
+
     let mut clients = Vec::from_iter(sums.clients.into_values());
     let mut addresses = Vec::from_iter(sums.addresses.into_values());
     let mut topics = Vec::from_iter(sums.topics.into_values());
-    clients.sort_by(|one, other| other.bytes_in.total_cmp(&one.bytes_in));
-    addresses.sort_by(|one, other| other.bytes_in.total_cmp(&one.bytes_in));
-    topics.sort_by(|one, other| other.bytes_in.total_cmp(&one.bytes_in));
+    clients.sort_by(|left, right| right.bytes_in.total_cmp(&left.bytes_in));
+    addresses.sort_by(|left, right| right.bytes_in.total_cmp(&left.bytes_in));
+    topics.sort_by(|left, right| right.bytes_in.total_cmp(&left.bytes_in));
     Ok(Activity { clients, addresses, topics, not_measured })
 }
 
-/// Older brokers cannot list them.
+/// Lists the fenced brokers. The list is empty if the cluster is too old to report them.
 async fn fenced_brokers(admin: &Admin) -> Vec<UnmeasuredBroker> {
     let endpoints = tokio::time::timeout(RESPONSE_TIMEOUT, admin.list_endpoints(true)).await;
     let fenced = endpoints.into_iter().flatten().flatten().filter(|endpoint| endpoint.is_fenced);
@@ -151,7 +157,7 @@ struct Sums {
     topics: BTreeMap<String, TopicActivity>,
 }
 
-/// Keeps two decimals.
+/// Adds a rate to a sum, rounded to two decimals.
 fn add(sum: &mut f64, rate: f64) {
     *sum = ((*sum + rate) * 100.0).round() / 100.0;
 }

@@ -1,6 +1,8 @@
 //! Moves replicas between brokers: balancing, decommissioning and raising a replication factor.
 //!
-//! It uses only Kafka's admin APIs and stores no plan, so an interrupted run is resumed by planning again.
+//! The balancer uses only Kafka's admin APIs and stores no plan, so an interrupted run is resumed by planning again.
+//! `cluster_layout` reads the cluster, `target` and `plan` choose the new layout, and `execute` runs the moves under a
+//! `throttle`.
 //!
 //! Invariant: a replica that has records is removed only by a reassignment, which the controller completes after the new
 //! replicas are in sync.
@@ -34,7 +36,7 @@ use target::Target;
 /// The default limit of each broker's replication traffic for moves, in bytes per second.
 pub const DEFAULT_THROTTLE: u64 = 50 << 20;
 
-/// The partitions that one error lists.
+/// The most partitions that one error lists.
 const OBSTACLES_SHOWN: usize = 10;
 
 /// What a plan must achieve.
@@ -69,9 +71,9 @@ pub struct PlanReport {
     pub brokers: Vec<BrokerChange>,
     /// The reassignments.
     pub moves: Vec<PlannedMove>,
-    /// The number of replicas that they add.
+    /// The number of replicas that the moves add.
     pub new_replicas: usize,
-    /// The bytes that they copy.
+    /// The bytes that the moves copy.
     pub bytes: u64,
     /// Why some partitions cannot be moved.
     pub left_out: Vec<String>,
@@ -83,15 +85,15 @@ pub struct PlanReport {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct BrokerChange {
-    /// Its node id.
+    /// The broker's node id.
     pub id: i32,
-    /// Its `broker.rack`.
+    /// The broker's `broker.rack`.
     pub rack: Option<String>,
     /// `active`, `cordoned` or `draining`.
     pub state: &'static str,
-    /// Its present load.
+    /// The broker's present load.
     pub before: Load,
-    /// Its planned load.
+    /// The broker's load after the plan.
     pub after: Load,
 }
 
@@ -99,13 +101,13 @@ pub struct BrokerChange {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Load {
-    /// The number of its replicas.
+    /// The number of replicas on the broker.
     pub replicas: u64,
-    /// The number of its leaders.
+    /// The number of partitions whose preferred leader it is.
     pub leaders: u64,
-    /// The size of its replicas.
+    /// The total size of the broker's replicas.
     pub bytes: u64,
-    /// The writes to them.
+    /// The rate at which those replicas are written.
     pub bytes_per_second: u64,
 }
 
@@ -117,9 +119,9 @@ pub struct PlannedMove {
     pub topic: String,
     /// The partition's index.
     pub partition: i32,
-    /// The brokers of its present replicas.
+    /// The brokers of the present replicas.
     pub from: Vec<i32>,
-    /// The brokers of its planned replicas.
+    /// The brokers of the planned replicas.
     pub to: Vec<i32>,
     /// The bytes to copy.
     pub bytes: u64,
@@ -139,7 +141,8 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Plans whatever is possible. While there are `absent` brokers, which are down and keep their replicas, it only repairs.
+    /// Plans as much of the goal as is possible. While there are `absent` brokers, which are down and keep their
+    /// replicas, the plan only repairs and does not balance.
     async fn closest(
         admin: &Admin,
         goal: &Goal,
@@ -157,7 +160,7 @@ impl Plan {
         self.moves().is_empty() && !self.survey.has_unpreferred_leaders
     }
 
-    /// Whether reassignments were in progress when it was made.
+    /// Whether reassignments were in progress when the plan was made.
     pub fn is_resumed(&self) -> bool {
         self.survey.partitions.iter().any(|partition| partition.is_in_flight)
     }
@@ -191,6 +194,7 @@ impl Plan {
                 after: totals(&after[index]),
             }
         });
+
         let moves = self.moves();
         let ids = |ids: &[NodeId]| ids.iter().map(|id| id.0).collect();
         let rows = moves.iter().map(|planned| PlannedMove {
@@ -200,6 +204,7 @@ impl Plan {
             to: ids(&planned.to),
             bytes: planned.bytes(),
         });
+
         PlanReport {
             brokers: brokers.collect(),
             moves: rows.collect(),
@@ -223,36 +228,41 @@ impl Plan {
 
     /// Refuses a throttle under which a replica could never catch up, unless that would hold up a repair.
     fn check_throttle(&self, throttle: u64) -> Result<()> {
-        match self.moves().iter().find_map(|one| one.outruns(throttle)) {
+        match self.moves().iter().find_map(|planned| planned.outruns(throttle)) {
             Some(reason) if !self.survey.needs_repair() => Err(Error::invalid(reason)),
             _ => Ok(()),
         }
     }
 
+    /// Returns a move for each partition whose replicas change or whose reassignment is in flight. A partition without
+    /// a leader cannot be copied, and gets none.
     fn moves(&self) -> Vec<execute::Move> {
         let (survey, id) = (&self.survey, |broker: &usize| self.survey.brokers[*broker].id);
         let rows =
             survey.partitions.iter().zip(&survey.layout.partitions).zip(&self.target.layout.partitions);
-        let moves = rows.enumerate().filter_map(|(index, ((now, submitted), target))| {
+        let moves = rows.enumerate().filter_map(|(index, ((current, submitted), target))| {
             let to: Vec<NodeId> = target.replicas.iter().map(id).collect();
             let recreated =
-                target.replicas.iter().filter(|at| self.target.recreated.contains(&(index, **at)));
+                target.replicas.iter().filter(|broker| self.target.recreated.contains(&(index, **broker)));
             let recreated: Vec<NodeId> = recreated.map(id).collect();
-            let directories = target.replicas.iter().filter(|at| survey.brokers[**at].directories.len() > 1);
-            let directories = directories
-                .filter_map(|at| Some((id(at), self.target.directories.get(&(index, *at))?.clone())));
-            let is_changed = now.is_in_flight || to != now.replicas || !recreated.is_empty();
-            (now.has_leader && is_changed).then(|| execute::Move {
-                partition: now.name.clone(),
-                from: now.replicas.clone(),
+            let directories =
+                target.replicas.iter().filter(|broker| survey.brokers[**broker].directories.len() > 1);
+            let directories = directories.filter_map(|broker| {
+                Some((id(broker), self.target.directories.get(&(index, *broker))?.clone()))
+            });
+
+            let is_changed = current.is_in_flight || to != current.replicas || !recreated.is_empty();
+            (current.has_leader && is_changed).then(|| execute::Move {
+                partition: current.name.clone(),
+                from: current.replicas.clone(),
                 to,
                 recreated,
                 directories: directories.collect(),
                 size: target.bytes,
                 traffic: target.traffic,
                 is_repair: survey.has_lost_replica(index),
-                is_in_flight: now.is_in_flight,
-                is_submitted: now.is_in_flight && submitted.replicas == target.replicas,
+                is_in_flight: current.is_in_flight,
+                is_submitted: current.is_in_flight && submitted.replicas == target.replicas,
             })
         });
         moves.collect()
@@ -283,11 +293,14 @@ pub async fn decommission(
     plan.check_throttle(throttle)?;
     set_cordon(admin, brokers, ConfigChange::Set("*".to_owned())).await?;
     plan.execute(admin, throttle, &mut report).await?;
-    // A topic may have been created between the plan and the cordon.
+
+    // A topic may have been created between the plan and the cordon, so the brokers are drained until they are empty.
     while !cluster_layout::replicas_on(admin, brokers).await?.is_empty() {
         Plan::new(admin, &goal, Duration::ZERO).await?.execute(admin, throttle, &mut report).await?;
     }
-    // A cordon would outlive the registration, and apply to the next broker with this id.
+
+    // The cordon is removed first, because it would outlive the registration and apply to the next broker with this
+    // id.
     set_cordon(admin, brokers, ConfigChange::Delete).await?;
     for id in brokers {
         match admin.cluster().retry("unregistering a broker", || admin.unregister_broker(*id)).await {
@@ -297,6 +310,7 @@ pub async fn decommission(
             _ => {}
         }
     }
+
     match cluster_layout::replicas_on(admin, brokers).await?.first() {
         None => Ok(()),
         Some(partition) => Err(Error::new(
@@ -308,7 +322,7 @@ pub async fn decommission(
     }
 }
 
-/// Changes `cordoned.log.dirs` of those that are running, if the cluster has that feature.
+/// Changes `cordoned.log.dirs` of those of the brokers that are running, if the cluster has that feature.
 async fn set_cordon(admin: &Admin, brokers: &BTreeSet<NodeId>, change: ConfigChange) -> Result<()> {
     let changes = [(CORDONED.to_owned(), change)];
     for broker in admin.describe_cluster().await?.brokers.iter().filter(|broker| brokers.contains(&broker.id))
@@ -324,7 +338,7 @@ async fn set_cordon(admin: &Admin, brokers: &BTreeSet<NodeId>, change: ConfigCha
 /// Parses a rate such as `50MiB`, `200 MB/s` or `1000000` as bytes per second.
 ///
 /// # Errors
-/// It is not a whole number with a known unit.
+/// The text is not a whole number with a known unit.
 pub fn parse_rate(text: &str) -> Result<u64> {
     let lower = text.trim().to_lowercase();
     let lower = lower.trim_end_matches("/s");
@@ -340,6 +354,7 @@ pub fn parse_rate(text: &str) -> Result<u64> {
         ("mib", 1 << 20),
         ("gib", 1 << 30),
     ]);
+
     let rate = number
         .parse::<i64>()
         .ok()

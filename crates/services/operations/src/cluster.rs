@@ -12,7 +12,7 @@ use crate::{Result, Session, mirrors, time};
 pub struct Overview {
     /// The cluster id.
     pub cluster_id: Option<String>,
-    /// Why it is unhealthy; `None` if the principal may not describe it.
+    /// Why the cluster is unhealthy; `None` if the principal may not describe it.
     pub troubles: Option<Vec<String>>,
     /// What the brokers report without being unhealthy.
     pub notices: Vec<String>,
@@ -20,7 +20,7 @@ pub struct Overview {
     pub topics: usize,
     /// The number of all partitions.
     pub partitions: usize,
-    /// The number of those whose topic's name begins with `_`.
+    /// The number of partitions whose topic's name begins with `_`.
     pub internal_partitions: usize,
     /// The brokers.
     pub brokers: Vec<Broker>,
@@ -34,17 +34,17 @@ pub struct Overview {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Broker {
-    /// Its node id.
+    /// The broker's node id.
     pub id: i32,
-    /// Its host and port.
+    /// The broker's host and port.
     pub address: String,
-    /// Its `broker.rack`.
+    /// The broker's `broker.rack`.
     pub rack: Option<String>,
-    /// The bytes of its replicas, if the principal may describe the cluster.
+    /// The total size of the broker's replicas, if the principal may describe the cluster.
     pub size: Option<i64>,
-    /// The number of partitions that it leads.
+    /// The number of partitions that the broker leads.
     pub leaders: usize,
-    /// The number of its replicas.
+    /// The number of replicas on the broker.
     pub replicas: usize,
 }
 
@@ -52,13 +52,13 @@ pub struct Broker {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct QuorumReplica {
-    /// Its node id.
+    /// The replica's node id.
     pub id: i32,
     /// `leader`, `follower` or `observer`.
     pub role: &'static str,
-    /// Its log end offset.
+    /// The replica's log end offset.
     pub log_end: i64,
-    /// The offsets from there to the high watermark.
+    /// How many offsets the replica is behind the high watermark.
     pub lag: i64,
 }
 
@@ -70,11 +70,11 @@ pub struct Disk {
     pub broker: i32,
     /// The directory.
     pub path: String,
-    /// The bytes of its volume.
+    /// The size of the directory's volume, in bytes.
     pub total: Option<i64>,
     /// The bytes that are still usable.
     pub free: Option<i64>,
-    /// Why it is offline.
+    /// Why the directory is offline, if it is.
     pub error: Option<String>,
 }
 
@@ -86,11 +86,11 @@ pub struct Reassignment {
     pub topic: String,
     /// The partition's index.
     pub partition: i32,
-    /// The brokers of all its replicas.
+    /// The brokers of all replicas, old and new.
     pub replicas: Vec<i32>,
-    /// The brokers that get one.
+    /// The brokers that get a replica.
     pub adding: Vec<i32>,
-    /// The brokers that lose one.
+    /// The brokers that lose their replica.
     pub removing: Vec<i32>,
 }
 
@@ -98,17 +98,17 @@ pub struct Reassignment {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Transaction {
-    /// Its `transactional.id`.
+    /// The `transactional.id`.
     pub id: String,
-    /// Its state, such as `Ongoing`.
+    /// The transaction's state, such as `Ongoing`.
     pub state: String,
-    /// The id of its producer.
+    /// The id of the producer.
     pub producer_id: i64,
-    /// Its `transaction.timeout.ms`.
+    /// The producer's `transaction.timeout.ms`.
     pub timeout_ms: i32,
-    /// The time since it began.
+    /// The time since the transaction began.
     pub age_ms: Option<i64>,
-    /// Its partitions, as `TOPIC-INDEX`.
+    /// The partitions in the transaction, as `TOPIC-INDEX`.
     pub partitions: Vec<String>,
 }
 
@@ -121,14 +121,17 @@ pub async fn overview(session: &Session) -> Result<Overview> {
     let mut status = Status::default();
     Box::pin(status::check_cluster(admin, &mut status)).await?;
     let Status { is_cluster_healthy, report, notes, cluster: health } = status;
+
     let (problems, others): (Vec<_>, Vec<_>) =
-        report.findings.iter().partition(|one| one.makes_cluster_unhealthy());
-    let troubles = is_cluster_healthy.map(|_| Vec::from_iter(problems.iter().map(|one| one.sentence())));
-    let warnings = others.iter().filter(|one| one.subject.kind == reports::findings::Kind::Broker);
-    let notices = warnings.map(|one| one.sentence()).chain(notes).collect();
-    // An error here is also among the troubles.
+        report.findings.iter().partition(|finding| finding.makes_cluster_unhealthy());
+    let troubles =
+        is_cluster_healthy.map(|_| Vec::from_iter(problems.iter().map(|finding| finding.sentence())));
+    let warnings = others.iter().filter(|finding| finding.subject.kind == reports::findings::Kind::Broker);
+    let notices = warnings.map(|finding| finding.sentence()).chain(notes).collect();
+    // A failure to list the mirrors is ignored here, because it is also among the troubles.
     let mirrors =
         if troubles.is_some() { mirrors::list(admin).await.unwrap_or_default() } else { Vec::new() };
+
     let brokers = health.brokers.iter().map(|broker| {
         let size =
             health.sizes.iter().filter(|((id, _), _)| *id == broker.id).map(|(_, size)| size).sum::<i64>();
@@ -141,6 +144,7 @@ pub async fn overview(session: &Session) -> Result<Overview> {
             replicas: health.partitions().filter(|partition| partition.replicas.contains(&broker.id)).count(),
         }
     });
+
     let quorum = health.quorum.iter().flat_map(|quorum| {
         let voters = quorum
             .voters

@@ -14,26 +14,26 @@ use serde::Serialize;
 use crate::offset_snapshot::{self, Topics};
 use crate::{Error, Result, Session, time};
 
-/// New values. A config without one returns to its default.
+/// New values by config name. A config whose value is `None` returns to its default.
 pub type Changes = BTreeMap<String, Option<String>>;
 
 /// A config of a topic or broker.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct ConfigRow {
-    /// Its name.
+    /// The config's name.
     pub name: String,
-    /// `None` if it is unset or secret.
+    /// The value, or `None` if it is unset or secret.
     pub value: Option<String>,
     /// Where the value is set.
     pub source: Source,
-    /// Whether it cannot be changed while the broker runs.
+    /// Whether the config cannot be changed while the broker runs.
     pub read_only: bool,
-    /// Whether it is secret.
+    /// Whether the value is secret.
     pub sensitive: bool,
     /// The value with a unit, such as `7 days`.
     pub meaning: Option<String>,
-    /// What it does.
+    /// What the config does.
     pub documentation: Option<&'static str>,
 }
 
@@ -50,7 +50,7 @@ pub enum Source {
     Cluster,
     /// In the broker's properties file.
     File,
-    /// Nowhere.
+    /// The config is set nowhere, and has its built-in default.
     Default,
 }
 
@@ -66,7 +66,7 @@ pub struct Effect {
     pub deletes: Option<String>,
 }
 
-/// Each size with its spellings, the displayed one first.
+/// Units by their size, each with its spellings. The first spelling is the one displayed.
 type Units = [(i64, &'static [&'static str])];
 
 const TIMES: &Units = &[
@@ -115,6 +115,7 @@ pub(crate) fn without_unit(name: &str, text: &str) -> Result<String> {
     if name.contains("retention.") && ["forever", "unlimited", "infinite"].contains(&text.trim()) {
         return Ok("-1".to_owned());
     }
+
     let number = || {
         let (number, unit) = text.trim().split_at(text.trim().find(char::is_alphabetic)?);
         // A capital M could mean months.
@@ -122,13 +123,15 @@ pub(crate) fn without_unit(name: &str, text: &str) -> Result<String> {
             .iter()
             .find(|(_, names)| unit != "M" && names.iter().any(|name| name.eq_ignore_ascii_case(unit)))?;
         let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
-        // The point of `1.000` may separate thousands.
+        // Three decimals are ambiguous, because the point of `1.000` may separate thousands. The smallest unit has no
+        // fractions.
         if fraction.len() == 3 && whole != "0" || *size == 1 && !fraction.is_empty() {
             return None;
         }
         let product = i128::from(format!("{whole}{fraction}").parse::<u64>().ok()?) * i128::from(*size);
         i64::try_from(product / 10_i128.checked_pow(fraction.len() as u32)?).ok()
     };
+
     number().map(|number| number.to_string()).ok_or_else(|| {
         let names: Vec<_> = units.iter().map(|(_, names)| names[0]).collect();
         Error::invalid(format!(
@@ -156,7 +159,7 @@ fn with_unit(name: &str, text: &str) -> Option<String> {
 /// Lists the configs of a topic or broker: its own, then the common ones, then the rest.
 ///
 /// # Errors
-/// It does not exist, or the principal may not describe its configuration.
+/// The topic or broker does not exist, or the principal may not describe its configuration.
 pub async fn list(session: &Session, kind: ResourceType, name: &str) -> Result<Vec<ConfigRow>> {
     let mut entries = session.admin().await?.describe_config(kind, name, false).await?;
     let is_topic = kind == ResourceType::Topic;
@@ -170,6 +173,7 @@ pub async fn list(session: &Session, kind: ResourceType, name: &str) -> Result<V
             entry.name.clone(),
         )
     });
+
     let row = |entry: ConfigEntry| {
         let source = match entry.source {
             ConfigSource::DynamicTopic => Source::Topic,
@@ -231,6 +235,7 @@ pub async fn validate(session: &Session, topic: &str, changes: &Changes) -> Resu
         resource_name: topic.to_owned(),
         configs: changes.iter().map(config).collect::<Result<_>>()?,
     };
+
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: true };
     let cluster = session.admin().await?.cluster();
     let response = cluster.retry("validating configs", || cluster.call_any(&request)).await?;
@@ -263,8 +268,11 @@ pub async fn effect(session: &Session, kind: ResourceType, name: &str, changes: 
             "{config} to {}",
             if is_secret { "a new value" } else { shown.as_deref().unwrap_or("its default") }
         ));
-        entry.into_iter().for_each(|entry| entry.value.clone_from(&new));
+        if let Some(entry) = entry {
+            entry.value.clone_from(&new);
+        }
     }
+
     let deletes = match kind {
         // A principal may change the configs of a topic without the right to describe it.
         ResourceType::Topic => match deletion(session, name, &before, &after).await {
@@ -287,8 +295,10 @@ fn inherited(entry: &ConfigEntry) -> Option<String> {
     if entry.source != ConfigSource::DynamicTopic {
         return entry.value.clone();
     }
-    let synonym =
-        entry.synonyms.iter().find(|one| one.source != ConfigSource::DynamicTopic && one.value.is_some())?;
+    let synonym = entry
+        .synonyms
+        .iter()
+        .find(|synonym| synonym.source != ConfigSource::DynamicTopic && synonym.value.is_some())?;
     let (text, unit) = (synonym.value.clone()?, synonym.name.rsplit('.').next()?);
     if ["hours", "minutes"].contains(&unit) {
         without_unit(&entry.name, &(text + unit)).ok()
@@ -297,6 +307,8 @@ fn inherited(entry: &ConfigEntry) -> Option<String> {
     }
 }
 
+/// Estimates which records a topic loses when its configs change from `before` to `after`. Returns a sentence, or
+/// `None` if it loses none.
 async fn deletion(
     session: &Session,
     name: &str,
@@ -305,7 +317,8 @@ async fn deletion(
 ) -> Result<Option<String>> {
     let has_policy = |configs, policy| value(configs, "cleanup.policy").unwrap_or("delete").contains(policy);
     let limit = |configs, name| {
-        // Kafka does not tell the retention that a broker has in hours. Its default is the best estimate.
+        // Kafka reports no `retention.ms` if the broker sets its retention in hours. The default of 7 days is then the
+        // best estimate.
         let text = value(configs, name).or((name == "retention.ms").then_some("604800000"))?;
         text.trim().parse::<i64>().ok().filter(|limit| *limit >= 0 && has_policy(configs, "delete"))
     };
@@ -315,11 +328,13 @@ async fn deletion(
     if age.or(size).is_none() && !compacts {
         return Ok(None);
     }
+
     let admin = session.admin().await?;
     let mut topics = Topics::from([(name.into(), offset_snapshot::layout_of(admin, name).await?)]);
     offset_snapshot::add_figures(admin, &mut topics).await?;
     let cutoff = age.map_or(OffsetSpec::Earliest, |age| OffsetSpec::Timestamp((time::now_ms() - age).max(0)));
     let kept = offset_snapshot::offsets(admin, &topics, cutoff).await?;
+
     let (mut deleted, mut total) = (0, 0);
     for (index, partition) in &topics[name].partitions {
         let Some((start, end)) =
@@ -335,6 +350,7 @@ async fn deletion(
         deleted += by_age.max(((end - start) as f64 * excess).ceil() as i64);
         total += end - start;
     }
+
     Ok(match deleted {
         1.. => Some(format!("Retention will delete about {deleted} of {total} records.")),
         _ => (compacts && total > 0)

@@ -21,24 +21,24 @@ use crate::{Error, ErrorKind, Result, Session};
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Summary {
-    /// Its name.
+    /// The connector's name.
     pub name: String,
     /// `source` or `sink`.
     #[serde(rename = "type")]
     pub kind: Json,
-    /// Its `connector.class`.
+    /// The `connector.class`.
     pub class: Json,
-    /// Its state, or that of a task that is down.
+    /// The connector's state, or that of a task that is down.
     pub state: Json,
-    /// The number of its tasks.
+    /// The number of tasks.
     pub tasks: usize,
-    /// The number of those that run.
+    /// The number of running tasks.
     pub running_tasks: usize,
-    /// The number of their warnings.
+    /// The number of warnings of all tasks.
     pub warnings: usize,
-    /// Why it or a task is down, or the error that one is retrying.
+    /// Why the connector or a task is down, or the error that is being retried.
     pub error: Option<String>,
-    /// The principal that owns it.
+    /// The principal that owns the connector.
     pub owner: Json,
 }
 
@@ -49,11 +49,11 @@ pub struct Description {
     /// The connector.
     #[serde(flatten)]
     pub summary: Summary,
-    /// Its configuration, with its secrets.
+    /// The connector's configuration, with its secrets.
     pub config: Json,
     /// The worker's status of each task.
     pub task_details: Vec<Json>,
-    /// The topics that it has used.
+    /// The topics that the connector has used.
     pub topics: Vec<Json>,
 }
 
@@ -67,7 +67,9 @@ pub async fn list(session: &Session) -> Result<Vec<Summary>> {
         .as_object()
         .into_iter()
         .flatten()
-        .map(|(name, one)| summary(name, &one["status"], &one["info"]["config"], &one["owner"]))
+        .map(|(name, connector)| {
+            summary(name, &connector["status"], &connector["info"]["config"], &connector["owner"])
+        })
         .collect();
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(rows)
@@ -75,10 +77,13 @@ pub async fn list(session: &Session) -> Result<Vec<Summary>> {
 
 fn summary(name: &str, status: &Json, config: &Json, owner: &Json) -> Summary {
     let tasks = items(&status["tasks"]);
-    let is_down =
-        |one: &&Json| one["state"] == "FAILED" || (one["state"] == "PAUSED" && one["trace"].is_string());
+    let is_down = |status: &&Json| {
+        status["state"] == "FAILED" || (status["state"] == "PAUSED" && status["trace"].is_string())
+    };
     let failed = [&status["connector"]].into_iter().chain(tasks).find(is_down);
-    let with_trace = || [&status["connector"]].into_iter().chain(tasks).find(|one| one["trace"].is_string());
+    let with_trace =
+        || [&status["connector"]].into_iter().chain(tasks).find(|status| status["trace"].is_string());
+
     Summary {
         name: name.to_owned(),
         kind: status["type"].clone(),
@@ -89,7 +94,7 @@ fn summary(name: &str, status: &Json, config: &Json, owner: &Json) -> Summary {
         warnings: tasks.iter().map(|task| items(&task["warnings"]).len()).sum(),
         error: failed
             .or_else(with_trace)
-            .and_then(|one| one["trace"].as_str())
+            .and_then(|status| status["trace"].as_str())
             .map(without_class)
             .map(str::to_owned),
         owner: owner.clone(),
@@ -195,15 +200,19 @@ pub async fn validate(session: &Session, config: &Json) -> Result<Vec<Json>> {
     let response = session
         .call(Connect, Method::PUT, &format!("{}/validate", plugin_path(config)?), Some(config))
         .await?;
-    let row = |one: &Json| {
-        let (definition, value) = (&one["definition"], &one["value"]);
+    let row = |setting: &Json| {
+        let (definition, value) = (&setting["definition"], &setting["value"]);
         json!({
             "name": value["name"], "type": definition["type"], "required": definition["required"], "default": definition["default_value"],
             "importance": definition["importance"], "documentation": definition["documentation"], "group": definition["group"],
             "choices": items(&value["recommended_values"]), "errors": items(&value["errors"]),
         })
     };
-    Ok(items(&response["configs"]).iter().filter(|one| one["value"]["visible"] != false).map(row).collect())
+    Ok(items(&response["configs"])
+        .iter()
+        .filter(|setting| setting["value"]["visible"] != false)
+        .map(row)
+        .collect())
 }
 
 /// Returns the first records that a connector would move. Nothing is written. Only Ottla's workers can do this.

@@ -41,7 +41,7 @@ pub struct Report {
     pub dry_run: bool,
     /// The number of redriven records.
     pub records: u64,
-    /// Their number in each topic.
+    /// The number of redriven records in each topic.
     pub topics: Vec<TopicCount>,
     /// The dead letters that can never be redriven.
     pub failed: Vec<FailedLetter>,
@@ -53,7 +53,7 @@ pub struct Report {
 pub struct TopicCount {
     /// The topic's name.
     pub topic: String,
-    /// Their number.
+    /// The number of records.
     pub records: u64,
 }
 
@@ -61,9 +61,9 @@ pub struct TopicCount {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct FailedLetter {
-    /// Its partition in the dead-letter topic.
+    /// The dead letter's partition in the dead-letter topic.
     pub partition: i32,
-    /// Its offset there.
+    /// The dead letter's offset in that partition.
     pub offset: i64,
     /// A sentence that says why.
     pub reason: String,
@@ -95,11 +95,14 @@ pub async fn dead_letter_topic(session: &Session, group: &str) -> Result<String>
 /// # Errors
 /// An error of reading or writing. The next run continues after the last stored progress.
 pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool) -> Result<Report> {
-    let (admin, progress) = (session.admin().await?, progress_group(group));
-    let mut offsets = stored_progress(admin, &progress, topic).await?;
+    let (admin, progress_group_id) = (session.admin().await?, progress_group(group));
+    let mut offsets = stored_progress(admin, &progress_group_id, topic).await?;
     let partitions = offset_snapshot::layout_of(admin, topic).await?.partitions.into_keys();
     let mut run = Run { session, group, layouts: HashMap::new(), seen: HashSet::new(), failed: Vec::new() };
     run.pass_deleted(&mut offsets).await?;
+
+    // Resume after the stored progress, unless the last dead letter that it covers was replaced or is gone. Such a
+    // partition is read from its start, and `is_seen` filters out the old dead letters.
     let last_seen = offsets.iter().map(|(partition, next)| (partition.clone(), next.offset.0 - 1));
     let last_seen = read_originals(session, last_seen.filter(|(_, offset)| *offset >= 0).collect()).await?;
     let from = |index| {
@@ -115,6 +118,7 @@ pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool)
         Query { topic: topic.to_owned(), resume: Some(spans), formats: [Format::Hex; 2], ..Query::default() },
     )
     .await?;
+
     let mut counts = BTreeMap::<String, u64>::new();
     while let Some(mut letters) = scan.next().await? {
         letters.retain(|letter| !is_seen(&offsets, letter));
@@ -128,21 +132,26 @@ pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool)
             };
             offsets.insert(TopicPartition::new(topic, letter.partition.0), next);
         }
+
         let records = run.resolve(letters).await?;
-        records.iter().for_each(|record| *counts.entry(record.topic.to_string()).or_default() += 1);
+        for record in &records {
+            *counts.entry(record.topic.to_string()).or_default() += 1;
+        }
         if !dry_run {
             let mut writer = Writer::new(session).await?;
             for record in records {
                 writer.send(record).await?;
             }
             writer.finish().await?;
-            store_progress(admin, &progress, &offsets).await?;
+            store_progress(admin, &progress_group_id, &offsets).await?;
         }
     }
-    // Also without new dead letters: a commit restarts the retention time of the offsets.
+
+    // The progress is stored even without new dead letters, because a commit restarts the retention time of the offsets.
     if !dry_run && !offsets.is_empty() {
-        store_progress(admin, &progress, &offsets).await?;
+        store_progress(admin, &progress_group_id, &offsets).await?;
     }
+
     let topics: Vec<_> = counts
         .iter()
         .map(|(topic, records)| TopicCount { topic: topic.clone(), records: *records })
@@ -157,7 +166,8 @@ pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool)
     })
 }
 
-/// Offsets that an operator has set have no leader epoch.
+/// Whether the progress covers a dead letter. Offsets that an operator has set have no leader epoch, and then only the
+/// offset counts.
 fn is_seen(progress: &Progress, letter: &ConsumerRecord) -> bool {
     progress.get(&TopicPartition::new(letter.topic.clone(), letter.partition.0)).is_some_and(|next| {
         letter.offset < next.offset
@@ -192,10 +202,10 @@ async fn store_progress(admin: &Admin, progress: &str, offsets: &Progress) -> Re
 struct Run<'a> {
     session: &'a Session,
     group: &'a str,
-    /// `None` for a topic that does not exist.
+    /// The layouts of the topics looked up so far, with `None` for a topic that does not exist.
     layouts: HashMap<String, Option<Topic>>,
-    /// A leader that fails over may write a dead letter twice. The topic id and the leader epoch tell apart the records of one
-    /// origin.
+    /// The origins that this run has redriven, because a leader that fails over may write a dead letter twice. The
+    /// topic id and the leader epoch distinguish different records that had the same offset.
     seen: HashSet<(Origin, [Option<String>; 2])>,
     failed: Vec<FailedLetter>,
 }
@@ -241,6 +251,8 @@ impl Run<'_> {
                 Some(_) => {}
             }
         }
+
+        // A dead letter without a copy of its record needs the original from its topic.
         let wanted = own.iter().filter(|(_, letter)| !has_copy(letter)).map(|(origin, _)| origin.clone());
         let originals = read_originals(self.session, wanted.collect()).await?;
         let mut records = Vec::new();
@@ -255,8 +267,8 @@ impl Run<'_> {
                 header(&letter, "leader.epoch").is_none_or(|epoch| epoch == original.leader_epoch.to_string())
             };
             match originals.get(&origin).filter(|original| is_plausible(original) && has_epoch(original)) {
-                Some(original) => records.push(again(original.clone(), &origin.0)),
-                None if has_copy(&letter) => records.push(without_context(again(letter, &origin.0))),
+                Some(original) => records.push(resent_record(original.clone(), &origin.0)),
+                None if has_copy(&letter) => records.push(without_context(resent_record(letter, &origin.0))),
                 None => self.fail(
                     &letter,
                     format!(
@@ -313,8 +325,8 @@ fn without_context(mut copy: Record) -> Record {
     copy
 }
 
-/// A new record with the key, value and headers of an old one.
-fn again(record: ConsumerRecord, partition: &TopicPartition) -> Record {
+/// Builds a new record with the key, value and headers of an old one.
+fn resent_record(record: ConsumerRecord, partition: &TopicPartition) -> Record {
     Record {
         headers: record.headers.iter().collect(),
         key: record.key,
@@ -323,15 +335,16 @@ fn again(record: ConsumerRecord, partition: &TopicPartition) -> Record {
     }
 }
 
-/// Reads the records that the logs still have.
+/// Reads the records at these origins, as far as the logs still have them.
 async fn read_originals(
     session: &Session,
     mut wanted: Vec<Origin>,
 ) -> Result<HashMap<Origin, ConsumerRecord>> {
     wanted.sort_unstable();
     let mut found = HashMap::new();
-    for of_topic in wanted.chunk_by(|one, next| one.0.topic == next.0.topic) {
-        let near = of_topic.chunk_by(|one, next| one.0 == next.0 && next.1 - one.1 <= SPAN_GAP_MAX);
+    for of_topic in wanted.chunk_by(|previous, next| previous.0.topic == next.0.topic) {
+        let near =
+            of_topic.chunk_by(|previous, next| previous.0 == next.0 && next.1 - previous.1 <= SPAN_GAP_MAX);
         let spans = near
             .map(|near| Span::new(near[0].0.partition.0, near[0].1, near[near.len() - 1].1 + 1))
             .collect();

@@ -11,32 +11,32 @@ use crate::offset_snapshot::{self, Backlog, Group, Topics};
 use crate::offset_targets::{self, OffsetTarget, Targets};
 use crate::{Error, ErrorKind, Position, Result, Session, position, records, time};
 
-/// A group as a whole. Its figures are `None` if it reads no topic.
+/// A group as a whole. The figures are `None` if the group reads no topic.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Summary {
-    /// Its id.
+    /// The group id.
     pub name: String,
-    /// Its type, such as `classic` or `share`.
+    /// The group type, such as `classic` or `share`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Its protocol type, such as `consumer` or `connect`.
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol: String,
-    /// Its state, such as `Stable`.
+    /// The group's state, such as `Stable`.
     pub state: String,
     /// The number of members, if they can be described.
     pub members: Option<usize>,
-    /// The topics that it reads.
+    /// The topics that the group reads.
     pub topics: Vec<String>,
-    /// The offsets after its commits.
+    /// The number of offsets after the group's commits.
     pub lag: Option<i64>,
     /// The upper bound of the lag, if that is known.
     pub lag_at_most: Option<i64>,
-    /// The offsets after its commits that have been deleted.
+    /// The number of offsets after the group's commits that were deleted before it read them.
     pub deleted_unread: Option<i64>,
-    /// Why `lag` is not the whole truth.
+    /// Why `lag` may be incomplete or misleading.
     pub warnings: Vec<String>,
-    /// Whether a service uses it for its own work.
+    /// Whether one of the services uses the group for its own work.
     pub is_internal: bool,
 }
 
@@ -47,11 +47,11 @@ pub struct Description {
     /// The group.
     #[serde(flatten)]
     pub summary: Summary,
-    /// The highest `lag_ms` of its partitions.
+    /// The highest `lag_ms` of the group's partitions.
     pub lag_ms: Option<i64>,
-    /// The partitions in which it has an offset or a member.
+    /// The partitions in which the group has an offset or a member.
     pub offsets: Vec<OffsetRow>,
-    /// Its members.
+    /// The group's members.
     pub member_details: Vec<Member>,
 }
 
@@ -73,7 +73,7 @@ pub struct OffsetRow {
     pub lag: Option<i64>,
     /// The age of the first record after the commit.
     pub lag_ms: Option<i64>,
-    /// The client to which it is assigned.
+    /// The client to which the partition is assigned.
     pub client_id: Option<String>,
 }
 
@@ -81,15 +81,15 @@ pub struct OffsetRow {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Member {
-    /// Its member id.
+    /// The member id.
     pub id: String,
-    /// Its `group.instance.id`.
+    /// The member's `group.instance.id`.
     pub instance_id: Option<String>,
-    /// Its `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// The address from which it connects.
+    /// The address from which the member connects.
     pub host: String,
-    /// Its partitions, as `TOPIC-INDEX`.
+    /// The assigned partitions, as `TOPIC-INDEX`.
     pub assignment: Vec<String>,
 }
 
@@ -144,6 +144,7 @@ pub(crate) async fn with_assignments(admin: &Admin) -> Result<Vec<Group>> {
     Ok(groups)
 }
 
+/// Sets each group's assigned partitions. Returns the members by group id, for the groups that could be described.
 async fn add_members(admin: &Admin, groups: &mut [Group]) -> HashMap<String, Vec<MemberDescription>> {
     let mut all = members(admin, groups).await;
     for group in groups {
@@ -156,7 +157,7 @@ async fn add_members(admin: &Admin, groups: &mut [Group]) -> HashMap<String, Vec
     all
 }
 
-/// Whether it belongs to SQL's queries and views, to Connect's workers or to the schema registry.
+/// Whether the group belongs to SQL's queries and views, to Connect's workers or to the schema registry.
 pub(crate) fn is_internal(group: &Group) -> bool {
     group.listing.group_id.starts_with("_confluent-ksql-")
         || ["connect", "sr"].contains(&&*group.listing.protocol_type)
@@ -224,6 +225,8 @@ pub async fn describe(session: &Session, name: &str) -> Result<Description> {
         .collect();
     let partitions: BTreeSet<&TopicPartition> = group.offsets.keys().chain(owners.keys().copied()).collect();
     let topics = topics_of(admin, partitions.iter().copied().collect()).await?;
+
+    // The first unread record gives the lag in time. A partition without one has only markers or gaps in its lag.
     let lagging = group.offsets.iter().filter(|(partition, _)| group.lag(&topics, partition) > Some(0));
     let unread = records::first_records(
         session,
@@ -236,6 +239,7 @@ pub async fn describe(session: &Session, name: &str) -> Result<Description> {
         Some(None) => Some(0),
         None => group.lag(&topics, partition).filter(|lag| *lag == 0),
     };
+
     let mut summary = summary(group, members.as_ref(), &topics);
     let caught_up = unread.iter().filter(|(_, next)| next.is_none());
     let markers: i64 = caught_up.filter_map(|(partition, _)| group.lag(&topics, partition)).sum();
@@ -244,6 +248,7 @@ pub async fn describe(session: &Session, name: &str) -> Result<Description> {
             .warnings
             .push(format!("Offsets in the lag that hold no record, such as transaction markers: {markers}."));
     }
+
     let offsets = partitions.iter().map(|partition| OffsetRow {
         topic: partition.topic.to_string(),
         partition: partition.partition.0,
@@ -264,6 +269,7 @@ pub async fn describe(session: &Session, name: &str) -> Result<Description> {
             assignment,
         }
     });
+
     Ok(Description {
         summary,
         lag_ms: partitions.iter().filter_map(|partition| lag_ms(partition)).max(),
@@ -355,6 +361,7 @@ pub async fn delete_offsets(session: &Session, name: &str, scope: &[String]) -> 
     let admin = session.admin().await?;
     let group = find(session, name).await?;
     let offsets = offsets_to_delete(&group, scope)?;
+
     if is_share(&group) {
         let mut topics: Vec<&str> = offsets.iter().map(|row| row.topic.as_str()).collect();
         topics.dedup();

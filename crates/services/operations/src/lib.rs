@@ -3,7 +3,12 @@
 //! A result's JSON is what `--output json` prints and what the console's pages receive, so the names and the order of its
 //! fields must stay. What only passes through from another service is a JSON value.
 //!
-//! Invariant: an operation uses only the [`Session`] that it is given, so the cluster's ACLs for that session's principal apply to it.
+//! Invariant: an operation uses only the [`Session`] that it is given, so the cluster's ACLs for that session's
+//! principal apply to it.
+//!
+//! Start with [`offset_snapshot`], which gathers the partitions and offsets that [`topics`] and [`groups`] report.
+//! [`records`] reads and writes records, and [`status`] judges a cluster's health. Each other module stands alone and
+//! serves the feature of its name; [`balance`] and [`mirrors`] are the largest.
 
 pub mod activity;
 pub mod balance;

@@ -31,9 +31,9 @@ pub struct Node {
     pub id: String,
     /// `connector`, `topic`, `query`, `view` or `group`.
     pub kind: &'static str,
-    /// Its name.
+    /// The name without its kind.
     pub name: String,
-    /// The state that its service reports, or null.
+    /// The state that the node's service reports, or null.
     pub state: Json,
 }
 
@@ -41,21 +41,21 @@ pub struct Node {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Edge {
-    /// The id of the node that they leave.
+    /// The id of the node that the records leave.
     pub from: String,
-    /// The id of the node that they reach.
+    /// The id of the node that the records reach.
     pub to: String,
     /// The lag of the reader.
     pub lag: Option<i64>,
-    /// Its upper bound.
+    /// The upper bound of that lag.
     pub lag_at_most: Option<i64>,
 }
 
 #[derive(Default)]
 struct Graph {
-    /// By id, which is `KIND:NAME`.
+    /// The nodes by id, which is `KIND:NAME`.
     nodes: BTreeMap<String, Node>,
-    /// With the lag of the reader.
+    /// The edges by the ids of their ends, each with the lag of its reader.
     edges: BTreeMap<(String, String), Option<Backlog>>,
     /// The node of each view, by its group.
     views: BTreeMap<String, String>,
@@ -162,6 +162,7 @@ pub async fn graph(session: &Session) -> Result<Lineage> {
     for (name, _) in topics.iter().filter(|(_, topic)| !topic.is_internal) {
         graph.add("topic", name, &Json::Null);
     }
+
     if session.target().url(Service::Connect).is_some() {
         problems.extend(
             graph
@@ -175,6 +176,8 @@ pub async fn graph(session: &Session) -> Result<Lineage> {
         let added = graph.add_queries(session, &mut problems).await;
         problems.extend(added.err().map(|error| format!("Queries are not shown. {error}")));
     }
+
+    // The group of a connector, query or view gets no node: its lag goes to the edge of its owner.
     for group in &groups {
         if crate::groups::is_internal(group) && graph.owner(group).is_none() {
             continue;
@@ -186,6 +189,7 @@ pub async fn graph(session: &Session) -> Result<Lineage> {
             graph.connect(&id, &topic, false, Some(lag));
         }
     }
+
     let connected: BTreeSet<&String> = graph.edges.keys().flat_map(|(from, to)| [from, to]).collect();
     let is_shown =
         |id: &String| connected.contains(id) || !id.starts_with("topic:") && !id.starts_with("group:");

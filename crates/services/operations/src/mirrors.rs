@@ -23,7 +23,7 @@ pub use report::{Description, Lag, Loss, PartitionRow, Summary, TopicRow};
 pub use reverse::{Divergence, Reversal};
 pub use status::{Status, list};
 
-/// The partitions of the topics in one request, for which the controller writes one batch.
+/// The most partitions that the topics of one request may have, because the controller writes one batch for a request.
 const PARTITIONS_PER_REQUEST: i32 = 2000;
 /// How long a completed action waits for the source's next response, which its report should include.
 const SOURCE_WAIT: Duration = Duration::from_secs(2);
@@ -37,18 +37,18 @@ pub struct Mirror<'a> {
     timeout: Duration,
 }
 
-/// A wait that has timed out, with the last status.
-type Late = Box<Status>;
+/// The last status of a wait that has timed out.
+type TimedOutStatus = Box<Status>;
 /// A topic's name, its number of partitions, and its commands.
 type TopicCommands = (String, i32, Vec<TopicCommand>);
 
 impl<'a> Mirror<'a> {
-    /// Each operation waits for at most `timeout`.
+    /// Creates a handle for the mirror of this name. Each operation waits for at most `timeout`.
     pub fn new(admin: &'a Admin, name: &'a str, timeout: Duration) -> Self {
         Self { admin, name, timeout }
     }
 
-    /// Returns its status.
+    /// Returns the mirror's status.
     ///
     /// # Errors
     /// There is no such mirror, or its coordinator does not respond.
@@ -65,7 +65,7 @@ impl<'a> Mirror<'a> {
         Settings::parse(&settings).map_err(|error| Error::invalid(error.to_string()))?;
         status::check_brokers(self.admin).await?;
         self.command(MirrorCommand::Create { settings, started: (!is_started).then(String::new) }).await?;
-        let cause = match self.synced(0).await {
+        let cause = match self.await_sync(0).await {
             Ok(status) => {
                 match status.mirror.source_error.clone().filter(|_| status.mirror.topics.is_empty()) {
                     Some(cause) => cause,
@@ -74,7 +74,8 @@ impl<'a> Mirror<'a> {
             }
             Err(error) => error.message,
         };
-        // The controller refuses if a topic is mirrored already.
+
+        // The mirror does not work, so it is deleted again. The controller refuses that if a topic is mirrored already.
         let outcome =
             if self.delete().await.is_ok() { "was not created" } else { "is created, but not ready" };
         Err(Error::new(ErrorKind::Unavailable, format!("The mirror {outcome}: {cause}")))
@@ -95,7 +96,7 @@ impl<'a> Mirror<'a> {
         if !released.is_empty() {
             self.act(Action::Failover, Some(&released), |_| {}).await?;
         }
-        self.redefined(version).await
+        self.await_redefinition(version).await
     }
 
     /// Starts mirroring the topics that match `patterns`.
@@ -105,12 +106,12 @@ impl<'a> Mirror<'a> {
     pub async fn start(&self, patterns: &str) -> Result<Status> {
         let version = self.status().await?.mirror.version;
         self.command(MirrorCommand::Start(patterns.to_owned())).await?;
-        self.redefined(version).await
+        self.await_redefinition(version).await
     }
 
-    /// Waits until the source was compared under a definition that is newer than `version`, and the leaders have created
-    /// the logs of new topics. The status names a leader that is late.
-    async fn synced(&self, version: i64) -> Result<Status> {
+    /// Waits until the source was compared under a definition that is newer than `version`, and the leaders have
+    /// created the logs of new topics. A late leader is no error: the returned status names it.
+    async fn await_sync(&self, version: i64) -> Result<Status> {
         let is_done = |status: &Status| status.mirror.synced_version > version;
         self.wait(self.timeout, is_done)
             .await?
@@ -122,8 +123,8 @@ impl<'a> Mirror<'a> {
     }
 
     /// Returns the status after a change of the definition that had `version`.
-    async fn redefined(&self, version: i64) -> Result<Status> {
-        let status = self.synced(version).await?;
+    async fn await_redefinition(&self, version: i64) -> Result<Status> {
+        let status = self.await_sync(version).await?;
         match &status.mirror.source_error {
             Some(error) => Err(Error::new(
                 ErrorKind::Unavailable,
@@ -141,8 +142,8 @@ impl<'a> Mirror<'a> {
         self.command(MirrorCommand::Delete).await
     }
 
-    /// Pauses, resumes, promotes or fails over the topics that match `patterns`, or else the whole mirror. `progress` is told
-    /// what it waits for. Returns the status of those topics.
+    /// Pauses, resumes, promotes or fails over the topics that match `patterns`, or else the whole mirror. `progress`
+    /// is called with what the action is waiting for. Returns the status of those topics.
     ///
     /// # Errors
     /// A pattern matches no topic, or the time is up. A promotion is then cancelled, if it still can be.
@@ -162,7 +163,7 @@ impl<'a> Mirror<'a> {
         };
         if action == Action::Promote
             && let Some((name, _)) =
-                before.mirror.topics.iter().find(|(_, one)| one.stored.state == State::Paused)
+                before.mirror.topics.iter().find(|(_, topic)| topic.stored.state == State::Paused)
         {
             return Err(Error::invalid(format!("The topic {name} is paused. Resume it first.")));
         }
@@ -171,6 +172,8 @@ impl<'a> Mirror<'a> {
         if is_whole && action == Action::Promote && before.mirror.topics.is_empty() {
             return Err(Error::invalid(format!("The mirror {} has no topics.", self.name)));
         }
+
+        // The commands are validated before the mirror's state changes, so that a refusal changes nothing.
         let retain_affected = |status: &mut Status| {
             if patterns.is_none() {
                 status.mirror.topics.retain(|_, topic| goal == State::Stopped || topic.stored.stop.is_none());
@@ -178,19 +181,20 @@ impl<'a> Mirror<'a> {
         };
         retain_affected(&mut before);
         self.check_topics(&before.commands(action)).await?;
+
         let earlier_state = before.mirror.state;
         if is_whole {
             // Topics that are discovered from now on get this state.
             before = self.set_state(state).await?;
             retain_affected(&mut before);
         }
+
         let is_done = |status: &Status| {
             status.mirror.waiting_for.first().inspect(|reason| progress(reason));
-            let are_others_done =
-                !is_whole
-                    || status.mirror.topics.values().all(|one| {
-                        one.stored.state != State::Promoting && one.stored.state != State::Stopping
-                    });
+            let are_others_done = !is_whole
+                || status.mirror.topics.values().all(|topic| {
+                    topic.stored.state != State::Promoting && topic.stored.state != State::Stopping
+                });
             are_others_done && status.has_reached(&before, goal)
         };
         let waited = match self.command_topics(before.commands(action)).await {
@@ -206,6 +210,8 @@ impl<'a> Mirror<'a> {
             }
             waited => waited?,
         };
+
+        // Wait briefly for the source's next response, so that the returned status includes it.
         if goal == State::Stopped {
             if is_whole {
                 self.set_state(State::Stopped).await?;
@@ -216,7 +222,7 @@ impl<'a> Mirror<'a> {
                         .mirror
                         .topics
                         .values()
-                        .all(|one| one.stored.state != State::Stopped || one.uncopied.is_some())
+                        .all(|topic| topic.stored.state != State::Stopped || topic.uncopied.is_some())
             };
             after = self.wait(SOURCE_WAIT, is_known).await?.unwrap_or_else(|late| *late);
         } else if goal == State::Mirroring {
@@ -225,7 +231,8 @@ impl<'a> Mirror<'a> {
         after.select(patterns)
     }
 
-    /// Returns `cause`, with what became of the promotion.
+    /// Cancels a promotion that has failed with `cause`. Returns that error, extended by whether the cancellation
+    /// succeeded.
     async fn cancel_promotion(
         &self,
         patterns: Option<&str>,
@@ -239,17 +246,19 @@ impl<'a> Mirror<'a> {
             self.status().await?.select(patterns)?
         };
         self.command_topics(status.commands(Action::CancelPromotion)).await?;
-        let any_in = |now: &Status, states: &[State]| {
-            let open = status.mirror.topics.iter().filter(|(_, one)| one.stored.state != State::Stopped);
-            open.filter_map(|(name, _)| now.mirror.topics.get(name))
-                .any(|one| states.contains(&one.stored.state))
+
+        let any_in = |current: &Status, states: &[State]| {
+            let open = status.mirror.topics.iter().filter(|(_, topic)| topic.stored.state != State::Stopped);
+            open.filter_map(|(name, _)| current.mirror.topics.get(name))
+                .any(|topic| states.contains(&topic.stored.state))
         };
-        let outcome = match self.wait(status::TIMEOUT, |now| !any_in(now, &[State::Promoting])).await? {
-            Ok(now) if !any_in(&now, &[State::Stopping, State::Stopped]) => {
-                "The promotion is cancelled, and mirroring continues."
-            }
-            _ => "The promotion could not be cancelled any more; see ottla mirror status.",
-        };
+        let outcome =
+            match self.wait(status::TIMEOUT, |current| !any_in(current, &[State::Promoting])).await? {
+                Ok(current) if !any_in(&current, &[State::Stopping, State::Stopped]) => {
+                    "The promotion is cancelled, and mirroring continues."
+                }
+                _ => "The promotion could not be cancelled any more; see ottla mirror status.",
+            };
         Ok(Error::new(cause.kind, format!("{}\n{outcome}", cause.message)))
     }
 
@@ -260,12 +269,13 @@ impl<'a> Mirror<'a> {
             .map_err(|late| late.timed_out("The state has not changed"))
     }
 
-    /// Polls the status. Brokers may restart meanwhile.
+    /// Polls the status until `is_done`. The inner error is the last status if the time runs out. Failed polls are
+    /// retried, because brokers may restart meanwhile.
     async fn wait(
         &self,
         timeout: Duration,
         mut is_done: impl FnMut(&Status) -> bool,
-    ) -> Result<Result<Status, Late>> {
+    ) -> Result<Result<Status, TimedOutStatus>> {
         let began = Instant::now();
         loop {
             match self.status().await {
@@ -288,8 +298,8 @@ impl<'a> Mirror<'a> {
         self.send(IncrementalAlterConfigsRequest { resources, validate_only: false }).await
     }
 
-    /// Fails if the controller would refuse one of the topics. It applies the commands of each topic on their own, so
-    /// an operation checks them all before it changes anything.
+    /// Fails if the controller would refuse one of the topics. The controller applies each topic's commands
+    /// separately, so an operation checks them all before it changes anything.
     async fn check_topics(&self, topics: &[TopicCommands]) -> Result<()> {
         for resources in requests(topics) {
             self.send(IncrementalAlterConfigsRequest { resources, validate_only: true }).await?;
@@ -376,6 +386,7 @@ impl Status {
                 ));
             }
         }
+
         let patterns = parse(list)?;
         self.mirror.topics.retain(|name, _| patterns.matches(name));
         self.partitions.retain(|(name, _), _| patterns.matches(name));
@@ -421,9 +432,9 @@ impl Status {
             let is_applied = topic.stored.state == goal
                 && (goal != State::Mirroring || topic.stored.version != earlier.stored.version);
             let is_known = |index| {
-                self.partitions.get(&(name.clone(), index)).is_some_and(|one| {
-                    one.version == topic.stored.version
-                        && (one.state != PartitionState::LogAlignment || one.error.is_some())
+                self.partitions.get(&(name.clone(), index)).is_some_and(|partition| {
+                    partition.version == topic.stored.version
+                        && (partition.state != PartitionState::LogAlignment || partition.error.is_some())
                 })
             };
             is_applied && (0..topic.partitions).all(is_known)

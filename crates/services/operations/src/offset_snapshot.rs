@@ -16,23 +16,23 @@ use crate::{Error, ErrorKind, Result};
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Topic {
-    /// Its id; zero if the cluster has no topic ids.
+    /// The topic id; zero if the cluster has no topic ids.
     pub id: base::ids::TopicId,
-    /// Whether Kafka or a service keeps its own state in it.
+    /// Whether Kafka or a service keeps its own state in the topic.
     pub is_internal: bool,
-    /// By index.
+    /// The partitions by index.
     pub partitions: BTreeMap<i32, Partition>,
 }
 
-/// A partition. What is unknown, because it has no leader or was not requested, is `None`.
+/// A partition. A figure is `None` if the partition has no leader, or if the figure was not requested.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Partition {
     /// The leader's id.
     pub leader: Option<i32>,
-    /// The ids of its replicas.
+    /// The brokers of the replicas.
     pub replicas: Vec<i32>,
-    /// The ids of those that are in sync.
+    /// The brokers of the in-sync replicas.
     pub isr: Vec<i32>,
     /// The log start offset.
     pub start: Option<i64>,
@@ -49,11 +49,11 @@ pub type Topics = BTreeMap<Arc<str>, Topic>;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Group {
-    /// Its id, type and state.
+    /// The group's id, type and state.
     pub listing: GroupListing,
-    /// Its committed offsets.
+    /// The group's committed offsets.
     pub offsets: BTreeMap<TopicPartition, i64>,
-    /// The partitions of its members, if they have been requested.
+    /// The partitions assigned to the group's members, if they have been requested.
     pub assigned: BTreeSet<TopicPartition>,
     /// The lag that the broker reports for a share group, which acknowledges out of order.
     share_lag: HashMap<TopicPartition, i64>,
@@ -63,15 +63,15 @@ pub struct Group {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Backlog {
-    /// The offsets after its commits.
+    /// The number of offsets after the group's commits.
     pub lag: i64,
-    /// The offsets of partitions without a commit. It may have read any of them.
+    /// The number of offsets in partitions without a commit. The group may have read any of them.
     pub uncommitted: i64,
-    /// The offsets after its commits that have been deleted.
+    /// The number of offsets after the group's commits that have been deleted.
     pub deleted: i64,
-    /// The partitions whose end is unknown.
+    /// The number of partitions whose end is unknown.
     pub offline: usize,
-    /// The partitions in which its commit is beyond the end.
+    /// The number of partitions in which the commit is beyond the end.
     pub ahead: usize,
 }
 
@@ -81,7 +81,7 @@ impl Backlog {
         (self.offline == 0).then_some(self.lag.saturating_add(self.uncommitted))
     }
 
-    /// Why `lag` is not the whole truth.
+    /// Returns a sentence for each reason why `lag` is incomplete or misleading.
     pub fn warnings(&self) -> Vec<String> {
         let Self { uncommitted, deleted, offline, ahead, .. } = *self;
         let all = [ (ahead > 0).then(|| "A committed offset is beyond the end of its partition, so records may be skipped.".to_owned()),
@@ -123,12 +123,12 @@ impl Group {
         Some(self.share_lag.get(partition).map_or(stored, |lag| stored.min(*lag)))
     }
 
-    /// The topics in which it has offsets or members.
+    /// The topics in which the group has offsets or members.
     pub fn topic_names(&self) -> BTreeSet<&Arc<str>> {
         self.offsets.keys().chain(&self.assigned).map(|partition| &partition.topic).collect()
     }
 
-    /// Returns its backlog in each topic that it reads.
+    /// Returns the group's backlog in each topic that it reads.
     pub fn backlogs(&self, topics: &Topics) -> BTreeMap<Arc<str>, Backlog> {
         let of_partition = |partition: TopicPartition, log: &Partition| {
             let (start, none) = (log.start.unwrap_or(0), Backlog::default());
@@ -218,7 +218,8 @@ async fn layout_or_errors(
     Ok(topics.collect())
 }
 
-/// Returns an offset of each partition that has a leader. A partition has none for a time after its last record.
+/// Looks up an offset of each partition that has a leader. A partition is left out if the requested time is after its
+/// last record.
 ///
 /// # Errors
 /// An unreachable cluster.
@@ -288,6 +289,7 @@ pub async fn add_sizes(admin: &Admin, topics: &mut Topics) {
         .flat_map(|topic| topic.partitions.values())
         .filter_map(|partition| partition.leader)
         .collect();
+
     let mut requests = tokio::task::JoinSet::new();
     for leader in leaders {
         let wanted = topics.iter().map(|(name, topic)| DescribableLogDirTopic {
@@ -295,22 +297,24 @@ pub async fn add_sizes(admin: &Admin, topics: &mut Topics) {
             partitions: topic
                 .partitions
                 .iter()
-                .filter(|(_, one)| one.leader == Some(leader))
+                .filter(|(_, partition)| partition.leader == Some(leader))
                 .map(|(index, _)| *index)
                 .collect(),
         });
         let request = DescribeLogDirsRequest {
-            topics: Some(wanted.filter(|one| !one.partitions.is_empty()).collect()),
+            topics: Some(wanted.filter(|topic| !topic.partitions.is_empty()).collect()),
         };
         let cluster = admin.cluster().clone();
         requests.spawn(async move { (leader, cluster.call(NodeId(leader), &request).await) });
     }
+
     for (leader, response) in requests.join_all().await {
         let sizes =
             response.iter().flat_map(|all| &all.results).flat_map(|dir| &dir.topics).flat_map(|topic| {
-                let current = topic.partitions.iter().filter(|one| !one.is_future_key);
-                current
-                    .map(|one| (TopicPartition::new(&*topic.name, one.partition_index), one.partition_size))
+                let current = topic.partitions.iter().filter(|replica| !replica.is_future_key);
+                current.map(|replica| {
+                    (TopicPartition::new(&*topic.name, replica.partition_index), replica.partition_size)
+                })
             });
         fill(topics, sizes, |partition, size| {
             if partition.leader == Some(leader) {
@@ -320,7 +324,8 @@ pub async fn add_sizes(admin: &Admin, topics: &mut Topics) {
     }
 }
 
-/// Returns the group with this id, or all groups, with their offsets. Request them before the high watermarks, or lag may be too low.
+/// Returns the group with this id, or all groups, with their offsets. Call this before requesting the high watermarks,
+/// or the lag may come out too low.
 ///
 /// # Errors
 /// An unreachable cluster.
@@ -335,6 +340,7 @@ pub async fn groups(admin: &Admin, only: Option<&str>) -> Result<Vec<Group>> {
     };
     let mut committed = admin.list_consumer_group_offsets(&ids(false)).await;
     let mut shared = admin.list_share_group_offsets(&ids(true)).await;
+
     let groups = listings.into_iter().map(|listing| {
         let committed = committed.remove(&listing.group_id).and_then(Result::ok).unwrap_or_default();
         let shared = shared.remove(&listing.group_id).and_then(Result::ok).unwrap_or_default();

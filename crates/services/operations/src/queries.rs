@@ -19,8 +19,8 @@ pub fn split_in(dialect: Option<&str>, script: &str) -> Result<Vec<(String, Effe
         .map_err(invalid)
 }
 
-/// Runs one statement. The body of the response is JSON lines for a query, and a JSON array otherwise. Unless `dialect` forces
-/// ksqlDB's, the server runs a query in standard SQL if only that can, as for a view.
+/// Runs one statement. The body of the response is JSON lines for a query, and a JSON array otherwise. Unless
+/// `dialect` forces ksqlDB's dialect, the server runs a query in standard SQL if only that engine can, as for a view.
 ///
 /// # Errors
 /// The server's reason to refuse it.
@@ -47,7 +47,7 @@ pub async fn run(
 /// Runs statements that describe something, and returns the items of `field` in their responses.
 pub(crate) async fn show(session: &Session, statements: &str, field: &str) -> Result<Vec<Json>> {
     let response = session.call(Sql, Method::POST, "/ksql", Some(&json!({"ksql": statements}))).await?;
-    Ok(items(&response).iter().flat_map(|one| items(&one[field])).cloned().collect())
+    Ok(items(&response).iter().flat_map(|result| items(&result[field])).cloned().collect())
 }
 
 /// Returns the streams, tables and views with their columns, and the names of topics and functions.
@@ -66,6 +66,7 @@ pub async fn catalog(session: &Session) -> Result<Json> {
         json!({"name": view["name"], "type": kind, "is_standard": true, "topic": view["topic"], "columns": columns})
     });
     let sources: Json = sources.chain(views).collect();
+
     let layout = crate::offset_snapshot::layout(session.admin().await?, None).await?;
     let topics: Vec<&str> =
         layout.iter().filter(|(_, topic)| !topic.is_internal).map(|(name, _)| &**name).collect();

@@ -1,4 +1,7 @@
 //! Reading, searching and writing records.
+//!
+//! To read, a [`Scan`] runs a [`Query`], and a [`Decoder`] turns keys and values into text. To write, a
+//! [`Destination`] encodes and partitions records like those that the topic already has, and a [`Writer`] sends them.
 
 mod decode;
 mod destination;
@@ -75,7 +78,7 @@ pub fn parse_partitions(list: &str) -> Result<Vec<i32>> {
         .collect()
 }
 
-/// Checks the chosen partitions. None means all.
+/// Checks that the chosen partitions exist, and returns them. An empty choice means all partitions.
 pub(crate) fn choose_partitions(name: &str, topic: &Topic, chosen: &[i32]) -> Result<Vec<i32>> {
     match chosen.iter().find(|index| !topic.partitions.contains_key(index)) {
         Some(index) => {
@@ -90,7 +93,7 @@ pub(crate) fn choose_partitions(name: &str, topic: &Topic, chosen: &[i32]) -> Re
     }
 }
 
-/// Refuses an offset that no partition has reached. It is usually a timestamp.
+/// Refuses an offset that no partition has reached. Such a number is usually a timestamp given by mistake.
 pub(crate) fn check_offset(offset: i64, ends: impl Iterator<Item = i64>) -> Result<()> {
     match ends.max().filter(|end| offset > *end) {
         Some(end) => Err(Error::invalid(format!(
@@ -117,12 +120,14 @@ pub(crate) async fn first_records(
     if offsets.is_empty() {
         return Ok(found);
     }
+
     let mut options = reader::options(session, false);
-    // The broker still returns the first batch whole.
+    // Only one record is needed. A small limit is safe, because the broker always returns the first batch whole.
     options.max_partition_fetch_bytes = 4096;
     let (mut consumer, started) = (options.build().await?, Instant::now());
     consumer.assign(offsets.keys().cloned())?;
     offsets.iter().try_for_each(|(partition, offset)| consumer.seek(partition, client::Offset(*offset)))?;
+
     while found.len() < offsets.len() && started.elapsed() < TIMEOUT {
         for record in consumer.poll(reader::POLL_TIMEOUT).await? {
             let first = FirstRecord { offset: record.offset.0, timestamp: record.timestamp };

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::{Error, ErrorKind, Result, Session};
 
-/// A broker that hangs must not hide the reports of the others.
+/// How long to wait for each broker, so that one that hangs does not hide the reports of the others.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What the running brokers have seen since they started or the validation was turned on.
@@ -57,7 +57,7 @@ impl Report {
     }
 }
 
-/// Collects the reports of all running brokers. It is empty if the topic has no validation.
+/// Collects the reports of all running brokers. The result is empty if the topic has no validation.
 ///
 /// # Errors
 /// The cluster does not respond, or the user may not describe the topic's configs.

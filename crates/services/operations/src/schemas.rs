@@ -13,7 +13,7 @@ use crate::{Error, Result, Session};
 /// An unavailable registry.
 pub async fn list(session: &Session) -> Result<Vec<Json>> {
     let schemas = session.get(Registry, "/schemas?latestOnly=true").await?;
-    Ok(items(&schemas).iter().map(|one| json!({"name": one["subject"], "type": kind(one), "version": one["version"], "id": one["id"]})).collect())
+    Ok(items(&schemas).iter().map(|schema| json!({"name": schema["subject"], "type": kind(schema), "version": schema["version"], "id": schema["id"]})).collect())
 }
 
 fn kind(schema: &Json) -> &str {

@@ -27,9 +27,10 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Services {
-    /// At the session's URLs. One on a node where it has never been used is not started.
+    /// At the session's URLs. A service that has never been used on its node is not started.
     Named,
-    /// There, or else wherever brokers have published them. One that has never been used is not started.
+    /// At the session's URLs, or else wherever brokers have published them. A service that has never been used is not
+    /// started.
     Discovered,
 }
 
@@ -63,6 +64,7 @@ pub async fn check(session: &Session, services: Services) -> Result<Status> {
         Box::pin(in_time(cluster::open_transactions(session))),
     );
     of_cluster?;
+
     status.report.merge(pipelines);
     let report = &mut status.report;
     let not_checked = |what: &str, error| {
@@ -71,7 +73,8 @@ pub async fn check(session: &Session, services: Services) -> Result<Status> {
     match transactions {
         Ok(open) => {
             let found = Vec::from_iter(
-                open.iter().filter_map(|one| transactions::finding(one, report, time::now_ms())),
+                open.iter()
+                    .filter_map(|transaction| transactions::finding(transaction, report, time::now_ms())),
             );
             report.findings.extend(found);
         }
@@ -81,10 +84,13 @@ pub async fn check(session: &Session, services: Services) -> Result<Status> {
         Ok(groups) => report.findings.extend(groups.findings(&report.parts)),
         Err(error) => report.findings.push(not_checked("groups", error)),
     }
+
+    // If a mirror has a problem, its topics are added, so that the findings can be ordered by cause.
     if report.findings.iter().any(|finding| finding.subject.kind == Kind::Mirror && finding.is_problem()) {
         let mirrors = tokio::time::timeout(Duration::from_secs(1), mirrors::list(admin)).await;
         report.parts.extend(mirrors.into_iter().flatten().flatten().map(part_of_mirror));
     }
+
     report.find_abandoned_topics();
     report.put_causes_first();
     Ok(status)

@@ -22,9 +22,9 @@ const NEEDS_DELETE_POLICY: &str = "Only a topic whose cleanup.policy includes de
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Summary {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Whether Kafka or a service keeps its state in it.
+    /// Whether Kafka or a service keeps its state in the topic.
     pub internal: bool,
     /// The number of partitions.
     pub partitions: usize,
@@ -45,9 +45,9 @@ pub struct Listing {
     /// The topic.
     #[serde(flatten)]
     pub summary: Summary,
-    /// The number of groups that read it.
+    /// The number of groups that read the topic.
     pub groups: usize,
-    /// The highest lag among them.
+    /// The highest lag among those groups.
     pub lag: Option<i64>,
     /// The highest known upper bound of their lags.
     pub lag_at_most: Option<i64>,
@@ -60,9 +60,9 @@ pub struct Description {
     /// The topic.
     #[serde(flatten)]
     pub summary: Summary,
-    /// Its partitions.
+    /// The topic's partitions.
     pub partition_details: Vec<PartitionRow>,
-    /// The groups that read it.
+    /// The groups that read the topic.
     pub groups: Vec<GroupLag>,
 }
 
@@ -70,9 +70,9 @@ pub struct Description {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct PartitionRow {
-    /// Its index.
+    /// The partition's index.
     pub partition: i32,
-    /// Its replicas and offsets.
+    /// The partition's replicas and offsets.
     #[serde(flatten)]
     pub state: Partition,
 }
@@ -83,7 +83,7 @@ pub struct PartitionRow {
 pub struct GroupLag {
     /// The group's id.
     pub name: String,
-    /// The offsets after its commits.
+    /// The number of offsets after the group's commits.
     pub lag: i64,
     /// The upper bound, which includes partitions without a commit.
     pub lag_at_most: Option<i64>,
@@ -93,11 +93,11 @@ pub struct GroupLag {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Created {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
     /// The number of partitions.
     pub partitions: i32,
-    /// The number of replicas of each.
+    /// The number of replicas of each partition.
     pub replication_factor: i16,
 }
 
@@ -131,6 +131,7 @@ pub async fn list_some(session: &Session, choose: impl FnOnce(&mut Topics)) -> R
         tokio::try_join!(offset_snapshot::layout(admin, None), groups::with_assignments(admin))?;
     choose(&mut topics);
     offset_snapshot::add_figures(admin, &mut topics).await?;
+
     let mut readers = HashMap::<Arc<str>, Vec<Backlog>>::new();
     for (name, backlog) in groups.iter().flat_map(|group| group.backlogs(&topics)) {
         readers.entry(name).or_default().push(backlog);
@@ -173,6 +174,7 @@ pub async fn describe(session: &Session, name: &str) -> Result<Description> {
     let mut topics = Topics::from([(name.into(), topic)]);
     offset_snapshot::add_figures(admin, &mut topics).await?;
     let topic = &topics[name];
+
     let partitions = topic
         .partitions
         .iter()
@@ -218,7 +220,8 @@ pub async fn create(
         .collect::<Result<_>>()?;
     let topic = NewTopic { partitions, replication_factor, configs, ..NewTopic::new(name) };
     let created = admin.create_topics(&[topic], false).await?.remove(0)?;
-    // The controller responds before every broker has the topic, and the caller's next request is likely to need it.
+
+    // The controller responds before every broker has the topic. The caller's next request is likely to need it, so wait up to 2 s.
     for _ in 0..100 {
         match offset_snapshot::layout_of(admin, name).await {
             Err(error) if error.kind == ErrorKind::NotFound => {
@@ -339,7 +342,7 @@ pub async fn delete_all(session: &Session, names: &[String]) -> Result<()> {
 /// # Errors
 /// An invalid expression, or an unreachable cluster.
 pub async fn matching(session: &Session, pattern: &str) -> Result<Vec<String>> {
-    // It is first parsed alone, because `a)|(b` would escape the anchors.
+    // The pattern is first parsed alone, because `a)|(b` would escape the anchors.
     let regex = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
     let regex = regex.map_err(|error| {
         Error::invalid(format!("'{pattern}' is not a regular expression such as test-.*: {error}"))

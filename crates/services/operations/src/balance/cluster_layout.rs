@@ -13,12 +13,12 @@ use super::space::{self, Directory};
 use super::{Goal, recreate, traffic};
 use crate::{Error, ErrorKind, Result};
 
-/// The brokers and partitions have the same indexes as in `layout`.
+/// The state of a cluster from which a plan is made. `brokers` and `partitions` have the same indexes as in `layout`.
 #[derive(Debug)]
 pub(super) struct Survey {
     pub(super) brokers: Vec<Broker>,
     pub(super) partitions: Vec<Partition>,
-    /// As it will be when the reassignments in flight are complete.
+    /// The layout as it will be when the reassignments in flight are complete.
     pub(super) layout: Layout,
     pub(super) has_unpreferred_leaders: bool,
 }
@@ -34,13 +34,14 @@ pub(super) struct Broker {
 #[derive(Debug)]
 pub(super) struct Partition {
     pub(super) name: TopicPartition,
-    /// Without those that a reassignment is adding.
+    /// The present replicas, without those that a reassignment is adding.
     pub(super) replicas: Vec<NodeId>,
     pub(super) is_in_flight: bool,
     pub(super) has_leader: bool,
     /// The running brokers whose replica was in a log directory that failed.
     pub(super) lost: Vec<usize>,
-    /// Whether those can be removed before they are replaced: all other replicas are in sync, and none is moving.
+    /// Whether the lost replicas can be removed before they are replaced: all other replicas are in sync, and none is
+    /// moving.
     pub(super) may_recreate: bool,
 }
 
@@ -97,10 +98,14 @@ pub(super) async fn sizes_on(admin: &Admin, broker: NodeId) -> Result<HashMap<To
 
 impl Survey {
     pub(super) async fn take(admin: &Admin, sample: Duration) -> Result<Self> {
-        let (traffic, factors) =
-            (traffic::measure(admin, sample).await?, recreate::recorded_factors(admin).await?);
-        let (up, registered) = (admin.describe_cluster().await?.brokers, registered(admin).await?);
-        let (mut brokers, mut sizes) = (BTreeMap::new(), HashMap::<TopicPartition, u64>::new());
+        let traffic = traffic::measure(admin, sample).await?;
+        let factors = recreate::recorded_factors(admin).await?;
+        let up = admin.describe_cluster().await?.brokers;
+        let registered = registered(admin).await?;
+
+        // A partition's size is that of its largest replica.
+        let mut brokers = BTreeMap::new();
+        let mut sizes = HashMap::<TopicPartition, u64>::new();
         for broker in up {
             let directories = space::directories(admin, broker.id).await?;
             for (partition, &size) in directories.iter().flat_map(|dir| &dir.sizes) {
@@ -111,11 +116,15 @@ impl Survey {
             }
             brokers.insert(broker.id, Broker { id: broker.id, rack: broker.rack, is_up: true, directories });
         }
+
+        // Any other broker that is registered or has replicas is down.
         let (mut in_flight, described) = (admin.list_reassignments().await?, describe(admin, None).await?);
         for name in described.values().flat_map(|row| &row.replicas).chain(&registered) {
             let down = Broker { id: *name, rack: None, is_up: false, directories: Vec::new() };
             brokers.entry(*name).or_insert(down);
         }
+
+        // The planner knows brokers, racks and topics by index. A rack's index is that of its first broker.
         let brokers: Vec<Broker> = brokers.into_values().collect();
         let indexes: BTreeMap<NodeId, usize> = brokers.iter().map(|broker| broker.id).zip(0..).collect();
         let mut survey = Self {
@@ -132,20 +141,23 @@ impl Survey {
                 .brokers
                 .push(plan::Broker { rack, role: if is_cordoned { Role::Cordoned } else { Role::Active } });
         }
+
         let mut topic = 0;
         for (name, row) in described {
+            // The partitions are sorted by topic, so partition 0 begins the next topic.
             topic += usize::from(name.partition.0 == 0);
             let reassignment = in_flight.remove(&name);
             let is_in_flight = reassignment.is_some();
             let (all, adding, removing) = reassignment
-                .map_or((row.replicas, Vec::new(), Vec::new()), |one| {
-                    (one.replicas, one.adding, one.removing)
+                .map_or((row.replicas, Vec::new(), Vec::new()), |moving| {
+                    (moving.replicas, moving.adding, moving.removing)
                 });
             let replicas: Vec<usize> = all
                 .iter()
                 .filter(|id| !removing.contains(id))
                 .filter_map(|id| indexes.get(id).copied())
                 .collect();
+
             let is_lost = |index: &usize| {
                 let Broker { id, directories, .. } = &survey.brokers[*index];
                 row.offline_replicas.contains(id)
@@ -154,7 +166,10 @@ impl Survey {
             };
             let lost: Vec<usize> = replicas.iter().copied().filter(is_lost).collect();
             let may_recreate = !is_in_flight
-                && replicas.iter().all(|at| lost.contains(at) != row.isr.contains(&survey.brokers[*at].id));
+                && replicas
+                    .iter()
+                    .all(|broker| lost.contains(broker) != row.isr.contains(&survey.brokers[*broker].id));
+
             let of = |values: &HashMap<TopicPartition, u64>| values.get(&name).copied().unwrap_or(0);
             survey.layout.partitions.push(plan::Partition {
                 topic,
@@ -199,18 +214,18 @@ impl Survey {
             }
             Goal::Replicate { factor, topics } => {
                 let mut unknown = topics.clone();
-                for (now, partition) in self.partitions.iter_mut().zip(&mut self.layout.partitions) {
-                    now.lost.clear();
-                    let is_named = topics.contains(&*now.name.topic);
+                for (current, partition) in self.partitions.iter_mut().zip(&mut self.layout.partitions) {
+                    current.lost.clear();
+                    let is_named = topics.contains(&*current.name.topic);
                     if is_named && partition.factor > *factor {
                         return refuse(format!(
                             "{} has {} replicas. Use kafka-reassign-partitions to remove some.",
-                            now.name, partition.factor
+                            current.name, partition.factor
                         ));
                     }
                     if is_named || topics.is_empty() {
                         partition.factor = partition.factor.max(*factor);
-                        unknown.remove(&*now.name.topic);
+                        unknown.remove(&*current.name.topic);
                     }
                 }
                 if let Some(topic) = unknown.first() {
@@ -218,9 +233,12 @@ impl Survey {
                 }
             }
         }
+
         self.check()
     }
 
+    /// Refuses a layout that cannot be planned safely. A broker that is down and has no replicas is marked as
+    /// draining.
     fn check(&mut self) -> Result<()> {
         let totals = self.layout.totals();
         for ((broker, planned), total) in self.brokers.iter().zip(&mut self.layout.brokers).zip(totals) {
@@ -234,6 +252,7 @@ impl Survey {
                 planned.role = Role::Draining;
             }
         }
+
         let active = || {
             self.brokers
                 .iter()
@@ -258,8 +277,9 @@ impl Survey {
 
     /// Whether a partition has a replica in a failed log directory, or on a broker that is down and must be drained.
     pub(super) fn has_lost_replica(&self, partition: usize) -> bool {
-        let is_gone =
-            |at: &usize| !self.brokers[*at].is_up && self.layout.brokers[*at].role == Role::Draining;
+        let is_gone = |broker: &usize| {
+            !self.brokers[*broker].is_up && self.layout.brokers[*broker].role == Role::Draining
+        };
         !self.partitions[partition].lost.is_empty()
             || self.layout.partitions[partition].replicas.iter().any(is_gone)
     }

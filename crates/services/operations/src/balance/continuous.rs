@@ -17,14 +17,14 @@ use crate::{Error, Result, take_flag};
 
 const MAX_SAMPLE: Duration = Duration::from_secs(30);
 
-/// The continuous balancer of one broker. Only that of the running broker with the lowest id starts rounds.
+/// The continuous balancer of one broker. Only the balancer of the running broker with the lowest id starts rounds.
 #[derive(Clone, Debug)]
 pub struct Balancer {
     interval: Duration,
     lost_timeout: Duration,
     throttle: u64,
     down_since: BTreeMap<NodeId, Instant>,
-    /// The partitions of its run that has not ended. Their reassignments are its own.
+    /// The partitions that this balancer is moving in a round that has not ended.
     executing: Option<Vec<TopicPartition>>,
 }
 
@@ -46,6 +46,7 @@ impl Balancer {
             (duration("interval.ms", 300_000)?, duration("lost.broker.timeout.ms", 900_000)?);
         let throttle =
             properties.remove("throttle").map_or(Ok(DEFAULT_THROTTLE), |text| parse_rate(&text))?;
+
         if let Some(name) = properties.keys().next() {
             return Err(Error::invalid(format!(
                 "{name} is not one of enable, interval.ms, lost.broker.timeout.ms and throttle."
@@ -60,13 +61,14 @@ impl Balancer {
         }))
     }
 
-    /// Takes the settings of `other`, and keeps what it has observed.
+    /// Takes the settings of `other`, and keeps this balancer's observations of the cluster.
     pub fn reconfigure(&mut self, other: &Self) {
-        (self.interval, self.lost_timeout, self.throttle) =
-            (other.interval, other.lost_timeout, other.throttle);
+        self.interval = other.interval;
+        self.lost_timeout = other.lost_timeout;
+        self.throttle = other.throttle;
     }
 
-    /// Whether its last round failed, and may have left moves in flight.
+    /// Whether the last round failed, and may have left moves in flight.
     pub fn is_interrupted(&self) -> bool {
         self.executing.is_some()
     }
@@ -106,7 +108,8 @@ impl Balancer {
         self.round_while(admin, own, log, || true).await
     }
 
-    /// Runs one round like [`Balancer::round`]. Once `is_enabled` fails, it reverts its moves in flight and returns.
+    /// Runs one round like [`Balancer::round`]. Once `is_enabled` returns false, the round reverts its moves in flight
+    /// and ends.
     ///
     /// # Errors
     /// Those of [`Plan::new`] and [`Plan::execute`]. The partitions that it had to leave out are listed after it has moved
@@ -123,39 +126,52 @@ impl Balancer {
         let down: BTreeSet<NodeId> =
             cluster_layout::registered(admin).await?.into_iter().filter(|id| !up.contains(id)).collect();
         self.down_since.retain(|id, _| down.contains(id));
-        down.iter().for_each(|id| _ = self.down_since.entry(*id).or_insert_with(Instant::now));
+        for id in &down {
+            self.down_since.entry(*id).or_insert_with(Instant::now);
+        }
+
+        // A broker acts if it has the lowest id, or if it must finish a round of its own.
         let mut unfinished = unfinished_rounds(admin).await?;
         unfinished.retain(|id| *id == own || !up.contains(id));
         if up.first() != Some(&own) && !unfinished.contains(&own) {
             return Ok(());
         }
+
+        // A broker that has been down for the timeout is lost, and is drained. Until then it is absent, and keeps its
+        // replicas.
         let (lost, absent): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
             down.iter().partition(|id| self.down_since[id].elapsed() >= self.lost_timeout);
         let (lost_ids, sample) =
             (Vec::from_iter(lost.iter().map(|id| id.0)), MAX_SAMPLE.min(self.interval / 10));
         let goal = Goal::Drain(lost);
-        // Requests to a broker that has just failed would be retried until they time out.
+        // Planning is abandoned if a broker fails meanwhile, because requests to it would be retried until they time
+        // out.
         let plan = tokio::select! {
             plan = Plan::closest(admin, &goal, &absent, sample) => plan?,
             () = execute::until_any_down(admin, &up) => return Ok(()),
         };
+
         let (moves, mut obstacles) = (plan.moves(), plan.target.obstacles.clone());
-        // An operator's reassignment keeps its throttle, unless replicas are lost.
-        let is_due = moves.iter().any(|one| one.is_repair)
-            || absent.is_empty() && (!unfinished.is_empty() || !moves.is_empty() && !plan.is_resumed());
+        // Lost replicas are always repaired. Other moves wait while a broker is absent, and while an operator's
+        // reassignment is in flight, which keeps its own throttle.
+        let needs_repair = moves.iter().any(|planned| planned.is_repair);
+        let has_other_work = !unfinished.is_empty() || (!moves.is_empty() && !plan.is_resumed());
+        let is_due = needs_repair || (absent.is_empty() && has_other_work);
         if is_due && is_enabled() {
             log(&format!(
                 "reassigning {} partitions, {} bytes to copy, lost brokers {lost_ids:?}",
                 moves.len(),
                 plan.bytes()
             ));
+
             record_rounds(admin, &[own], recreate::present()).await?;
             unfinished.retain(|id| *id != own);
             unfinished.push(own);
-            self.executing = Some(moves.iter().map(|one| one.partition.clone()).collect());
+            self.executing = Some(moves.iter().map(|planned| planned.partition.clone()).collect());
             obstacles.extend(execute::run(admin, moves, self.throttle, |_| {}, &is_enabled).await?);
             self.executing = None;
             record_rounds(admin, &unfinished, ConfigChange::Delete).await?;
+
             if !is_enabled() {
                 log("disabled: its moves in flight were reverted");
             } else if obstacles.is_empty() {

@@ -14,9 +14,9 @@ use tokio::time::{sleep, timeout};
 use super::{cluster_layout, recreate, space, throttle};
 use crate::{Error, ErrorKind, Result};
 
-/// The replicas that one broker copies at a time.
+/// The most replicas that one broker copies at a time.
 const MOVES_PER_BROKER: usize = 16;
-/// The reassignments in one request.
+/// The most reassignments or elections in one request.
 const MOVES_PER_REQUEST: usize = 1000;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -24,7 +24,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const METADATA_LAG: Duration = Duration::from_secs(15);
 /// How long to wait for a broker that is down, and for moves that a broker reports as stuck.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(120);
-/// A directory with less room does not take the next fetch.
+/// The size of one fetch. A log directory with less room cannot take the next fetch of a move.
 const FETCH_BYTES: u64 = 1 << 20;
 
 /// The reassignment of one partition.
@@ -33,7 +33,7 @@ pub(super) struct Move {
     pub(super) partition: TopicPartition,
     pub(super) from: Vec<NodeId>,
     pub(super) to: Vec<NodeId>,
-    /// The brokers in both lists whose replica is lost, and is created again.
+    /// The brokers in both `from` and `to` whose replica is lost, and is created again.
     pub(super) recreated: Vec<NodeId>,
     /// The log directory of each new replica whose broker has several.
     pub(super) directories: Vec<(NodeId, String)>,
@@ -42,7 +42,8 @@ pub(super) struct Move {
     /// Whether the partition has a lost replica.
     pub(super) is_repair: bool,
     pub(super) is_in_flight: bool,
-    /// Whether it is in flight with this target. Submitting it again would make the controller forget which replicas are new.
+    /// Whether the move is in flight with this very target. Submitting it again would make the controller forget which
+    /// replicas are new.
     pub(super) is_submitted: bool,
 }
 
@@ -83,6 +84,7 @@ pub struct Progress {
     pub stuck: BTreeSet<String>,
 }
 
+/// The state of one execution of moves.
 struct Run<'a> {
     admin: &'a Admin,
     is_throttled: bool,
@@ -98,7 +100,8 @@ struct Run<'a> {
     progress: Progress,
 }
 
-/// Returns why moves were left out. Once `is_wanted` fails, it reverts those in flight and returns.
+/// Runs the moves under a throttle of `rate` bytes per second, and returns why some were left out. Once `is_wanted`
+/// returns false, the moves in flight are reverted and the run ends.
 pub(super) async fn run(
     admin: &Admin,
     mut moves: Vec<Move>,
@@ -106,13 +109,16 @@ pub(super) async fn run(
     mut report: impl FnMut(&Progress),
     is_wanted: impl Fn() -> bool,
 ) -> Result<Vec<String>> {
-    let left_out = moves.iter().filter_map(|one| one.outruns(rate)).collect();
-    moves.retain(|one| one.outruns(rate).is_none());
+    let left_out = moves.iter().filter_map(|planned| planned.outruns(rate)).collect();
+    moves.retain(|planned| planned.outruns(rate).is_none());
+
+    // Moves that are in flight already come first, and then repairs.
     let mut queued = VecDeque::from(moves);
-    queued.make_contiguous().sort_by_key(|one| (!one.is_in_flight, !one.is_repair));
-    if queued.iter().any(|one| one.added().next().is_some()) {
+    queued.make_contiguous().sort_by_key(|planned| (!planned.is_in_flight, !planned.is_repair));
+    if queued.iter().any(|planned| planned.added().next().is_some()) {
         throttle::set_rates(admin, rate).await?;
     }
+
     let progress = Progress { total: queued.len(), ..Progress::default() };
     let mut run = Run {
         admin,
@@ -126,13 +132,15 @@ pub(super) async fn run(
         finished_bytes: 0,
         progress,
     };
+
     let mut measured = Instant::now();
     while !run.queued.is_empty() || !run.in_flight.is_empty() {
         if !is_wanted() {
-            run.revert(run.in_flight.iter().map(|one| one.partition.clone()).collect()).await?;
+            run.revert(run.in_flight.iter().map(|planned| planned.partition.clone()).collect()).await?;
             throttle::clear(admin).await?;
             return Ok(Vec::new());
         }
+
         if run.unconfirmed_since.is_none() {
             run.start(rate).await?;
         }
@@ -144,56 +152,67 @@ pub(super) async fn run(
         }
         report(&run.progress);
     }
+
     throttle::clear(admin).await?;
     recreate::forget_finished(admin).await?;
     elect_preferred_leaders(admin).await?;
     Ok(run.left_out)
 }
 
-/// What the leader sends to all followers during the move, apart from the backlog.
-fn leader_traffic(one: &Move) -> u64 {
-    one.traffic * (one.from.len() - one.recreated.len() + one.added().count()).saturating_sub(1) as u64
+/// The bytes per second that the leader sends to all followers during the move, apart from the backlog.
+fn leader_traffic(planned: &Move) -> u64 {
+    planned.traffic
+        * (planned.from.len() - planned.recreated.len() + planned.added().count()).saturating_sub(1) as u64
 }
 
 impl Run<'_> {
     /// Starts the moves whose brokers have capacity: few enough copies, and live traffic that leaves half of the throttle.
     async fn start(&mut self, rate: u64) -> Result<()> {
         let (mut copies, mut traffic) = (BTreeMap::<NodeId, usize>::new(), BTreeMap::<NodeId, u64>::new());
-        let mut admit = |one: &Move, is_forced: bool| {
-            let is_copy = one.added().next().is_some();
-            let involved = || one.from.iter().copied().chain(one.added()).filter(|_| is_copy);
+        let mut admit = |planned: &Move, is_forced: bool| {
+            let is_copy = planned.added().next().is_some();
+            let involved = || planned.from.iter().copied().chain(planned.added()).filter(|_| is_copy);
             let has_room =
-                one.added().all(|id| copies.get(&id).is_none_or(|count| *count < MOVES_PER_BROKER))
+                planned.added().all(|id| copies.get(&id).is_none_or(|count| *count < MOVES_PER_BROKER))
                     && (rate == 0
                         || involved().all(|id| {
-                            traffic.get(&id).is_none_or(|used| used + leader_traffic(one) <= rate / 2)
+                            traffic.get(&id).is_none_or(|used| used + leader_traffic(planned) <= rate / 2)
                         }));
             if has_room || is_forced {
-                one.added().for_each(|id| *copies.entry(id).or_default() += 1);
-                involved().for_each(|id| *traffic.entry(id).or_default() += leader_traffic(one));
+                for id in planned.added() {
+                    *copies.entry(id).or_default() += 1;
+                }
+                for id in involved() {
+                    *traffic.entry(id).or_default() += leader_traffic(planned);
+                }
             }
             has_room || is_forced
         };
-        self.in_flight.iter().for_each(|one| _ = admit(one, true));
+        for planned in &self.in_flight {
+            admit(planned, true);
+        }
+
         let first_new = self.in_flight.len();
-        for one in std::mem::take(&mut self.queued) {
-            if self.in_flight.len() - first_new < MOVES_PER_REQUEST && admit(&one, one.is_in_flight) {
-                self.in_flight.push(one);
+        for planned in std::mem::take(&mut self.queued) {
+            if self.in_flight.len() - first_new < MOVES_PER_REQUEST && admit(&planned, planned.is_in_flight) {
+                self.in_flight.push(planned);
             } else {
-                self.queued.push_back(one);
+                self.queued.push_back(planned);
             }
         }
         let new = &self.in_flight[first_new..];
         if new.is_empty() {
             return Ok(());
         }
+
+        // The throttles and directories are set before the reassignment, which starts the copying at once.
         self.update_throttles(new).await?;
         recreate::remove_lost(self.admin, new).await?;
         self.choose_directories(new).await?;
         let targets = new
             .iter()
-            .filter(|one| !one.is_submitted)
-            .map(|one| (one.partition.clone(), Some(one.to.clone())))
+            .filter(|planned| !planned.is_submitted)
+            .map(|planned| (planned.partition.clone(), Some(planned.to.clone())))
             .collect();
         for (partition, result) in self.admin.alter_reassignments(&targets, true).await? {
             match result {
@@ -209,13 +228,13 @@ impl Run<'_> {
     /// Tells the destinations where to create the new replicas.
     async fn choose_directories(&self, moves: &[Move]) -> Result<()> {
         let mut by_broker = BTreeMap::<NodeId, Vec<(TopicPartition, String)>>::new();
-        for one in moves {
-            for (broker, path) in &one.directories {
-                by_broker.entry(*broker).or_default().push((one.partition.clone(), path.clone()));
+        for planned in moves {
+            for (broker, path) in &planned.directories {
+                by_broker.entry(*broker).or_default().push((planned.partition.clone(), path.clone()));
             }
         }
         for (broker, replicas) in by_broker {
-            // A broker refuses the replica that it does not have yet, and remembers the directory.
+            // A broker responds with an error for a replica that it does not have yet, but remembers the directory.
             self.admin.alter_replica_log_dirs(broker, &replicas).await?;
         }
         Ok(())
@@ -231,7 +250,7 @@ impl Run<'_> {
         let reverted: BTreeSet<_> =
             results.filter(|(_, result)| result.is_ok()).map(|(name, _)| name).collect();
         let moves: Vec<Move> =
-            self.in_flight.extract_if(.., |one| reverted.contains(&one.partition)).collect();
+            self.in_flight.extract_if(.., |planned| reverted.contains(&planned.partition)).collect();
         self.update_throttles(&moves).await?;
         Ok(reverted)
     }
@@ -239,25 +258,36 @@ impl Run<'_> {
     /// Removes the moves that are complete, or whose topic is deleted.
     async fn collect(&mut self) -> Result<()> {
         let listed = self.admin.list_reassignments().await?;
-        let ended = |one: &Move| !listed.contains_key(&one.partition);
-        let topics: BTreeSet<Arc<str>> =
-            self.in_flight.iter().filter(|one| ended(one)).map(|one| one.partition.topic.clone()).collect();
+        let ended = |planned: &Move| !listed.contains_key(&planned.partition);
+        let topics: BTreeSet<Arc<str>> = self
+            .in_flight
+            .iter()
+            .filter(|planned| ended(planned))
+            .map(|planned| planned.partition.topic.clone())
+            .collect();
         let described = cluster_layout::describe(self.admin, Some(topics.into_iter().collect())).await?;
-        let is_done = |one: &mut Move| {
-            ended(one) && described.get(&one.partition).is_none_or(|row| row.replicas == one.to)
+        let is_done = |planned: &mut Move| {
+            ended(planned) && described.get(&planned.partition).is_none_or(|row| row.replicas == planned.to)
         };
         let done: Vec<Move> = self.in_flight.extract_if(.., is_done).collect();
+
         self.progress.moved += done.len();
-        self.stuck_since = self.stuck_since.filter(|_| done.is_empty());
+        if !done.is_empty() {
+            self.stuck_since = None;
+        }
         self.finished_bytes += done.iter().map(Move::bytes).sum::<u64>();
         self.progress.bytes = self.progress.bytes.max(self.finished_bytes);
-        match self.in_flight.iter().find(|one| ended(one)) {
+
+        // A move that has ended without its target replicas may only be unconfirmed, because brokers' metadata lags.
+        match self.in_flight.iter().find(|planned| ended(planned)) {
             None => self.unconfirmed_since = None,
-            Some(one) if self.unconfirmed_since.get_or_insert_with(Instant::now).elapsed() > METADATA_LAG => {
+            Some(planned)
+                if self.unconfirmed_since.get_or_insert_with(Instant::now).elapsed() > METADATA_LAG =>
+            {
                 throttle::clear(self.admin).await?;
                 return Err(Error::new(
                     ErrorKind::Conflict,
-                    format!("The move of {} was cancelled or replaced.", one.partition),
+                    format!("The move of {} was cancelled or replaced.", planned.partition),
                 ));
             }
             Some(_) => {}
@@ -267,15 +297,15 @@ impl Run<'_> {
 
     /// Rewrites the throttled replicas of the topics of these moves.
     async fn update_throttles(&self, changed: &[Move]) -> Result<()> {
-        let is_throttled = |one: &&Move| self.is_throttled && one.added().next().is_some();
-        // An earlier run may have throttled a move in flight.
-        let changed = changed.iter().filter(|one| is_throttled(one) || one.is_in_flight);
-        for topic in changed.map(|one| &one.partition.topic).collect::<BTreeSet<_>>() {
+        let is_throttled = |planned: &&Move| self.is_throttled && planned.added().next().is_some();
+        // Even without a throttle now, an earlier run may have throttled a move that is in flight.
+        let changed = changed.iter().filter(|planned| is_throttled(planned) || planned.is_in_flight);
+        for topic in changed.map(|planned| &planned.partition.topic).collect::<BTreeSet<_>>() {
             let moves: Vec<&Move> = self
                 .in_flight
                 .iter()
                 .filter(is_throttled)
-                .filter(|one| one.partition.topic == *topic)
+                .filter(|planned| planned.partition.topic == *topic)
                 .collect();
             throttle::set_replicas(self.admin, topic, &moves).await?;
         }
@@ -299,22 +329,27 @@ impl Run<'_> {
             };
             let stuck = stuck.iter().filter_map(|entry| entry.value.as_deref()).flat_map(str::lines);
             self.progress.stuck.extend(stuck.map(|line| format!("Broker {id}: {line}")));
-            for one in self.in_flight.iter().filter(|one| one.added().any(|added| added == id)) {
-                let found = directories.iter().find_map(|dir| Some((dir, *dir.sizes.get(&one.partition)?)));
+            for planned in self.in_flight.iter().filter(|planned| planned.added().any(|added| added == id)) {
+                let found =
+                    directories.iter().find_map(|dir| Some((dir, *dir.sizes.get(&planned.partition)?)));
                 let Some((dir, copied)) = found else { continue };
-                bytes += copied.min(one.size);
-                if dir.room < one.size.saturating_sub(copied).max(FETCH_BYTES) {
-                    too_large.insert(one.partition.clone(), (id, dir.path.clone()));
+                bytes += copied.min(planned.size);
+                if dir.room < planned.size.saturating_sub(copied).max(FETCH_BYTES) {
+                    too_large.insert(planned.partition.clone(), (id, dir.path.clone()));
                 }
             }
         }
         self.progress.bytes = self.progress.bytes.max(bytes);
+
+        // A move that no longer fits into its log directory is reverted before it fills the disk.
         let reverted = self.revert(too_large.keys().cloned().collect()).await?;
         for (partition, (id, path)) in too_large.iter().filter(|(name, _)| reverted.contains(name)) {
             self.left_out.push(format!(
                 "The move of {partition} was reverted: log directory {path} of broker {id} has no space for it."
             ));
         }
+
+        // The run fails if a move stays stuck, or a broker that it needs stays down.
         match self.progress.stuck.first() {
             None => self.stuck_since = None,
             Some(first) if self.stuck_since.get_or_insert_with(Instant::now).elapsed() > BROKER_TIMEOUT => {
@@ -325,8 +360,8 @@ impl Run<'_> {
         let sources = self
             .in_flight
             .iter()
-            .filter(|one| one.from.iter().all(|id| !up.contains(id)))
-            .flat_map(|one| &one.from);
+            .filter(|planned| planned.from.iter().all(|id| !up.contains(id)))
+            .flat_map(|planned| &planned.from);
         self.progress.waiting_for =
             destinations.iter().chain(sources).filter(|id| !up.contains(id)).copied().collect();
         match self.progress.waiting_for.first() {
@@ -356,7 +391,8 @@ pub(super) async fn until_any_down(admin: &Admin, ids: &BTreeSet<NodeId>) {
 
 /// Elects the preferred replica wherever it is in sync, and waits until the brokers show that.
 async fn elect_preferred_leaders(admin: &Admin) -> Result<()> {
-    // The controller knows the new replica order before the brokers do.
+    // The first election names no partitions, because the controller knows the new replica order before the brokers
+    // do.
     admin.elect_leaders(ElectionType::Preferred, None).await?;
     let since = Instant::now();
     loop {
@@ -379,7 +415,8 @@ async fn elect_preferred_leaders(admin: &Admin) -> Result<()> {
     }
 }
 
-/// Reverts all reassignments in progress and removes its own throttles. Returns how many there were.
+/// Reverts all reassignments in progress, and removes the throttles that the balancer has set. Returns the number of
+/// reassignments.
 ///
 /// # Errors
 /// The controller refuses, for example because only a new replica is in sync.
@@ -405,6 +442,7 @@ pub(super) async fn cancel_where(admin: &Admin, applies: impl Fn(&TopicPartition
             }
         }
     }
+
     throttle::clear(admin).await?;
     Ok(targets.len())
 }

@@ -1,4 +1,4 @@
-//! Decides where replicas go. Pure and deterministic; brokers, racks and topics are indexes.
+//! Decides where replicas go, deterministically and without I/O. Brokers, racks and topics are indexes.
 //!
 //! Invariant: a partition never gets fewer replicas, and a replica is added only to an active broker.
 
@@ -23,24 +23,24 @@ pub(super) struct Broker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Active,
-    /// Keeps its replicas and gets no more.
+    /// The broker keeps its replicas and gets no more.
     Cordoned,
-    /// Must lose all replicas.
+    /// The broker must lose all its replicas.
     Draining,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Partition {
     pub(super) topic: usize,
-    /// The preferred leader is first.
+    /// The brokers of the replicas, the preferred leader first.
     pub(super) replicas: Vec<usize>,
-    /// The number of replicas that it must have.
+    /// The number of replicas that the partition must have.
     pub(super) factor: usize,
     /// The size of one replica.
     pub(super) bytes: u64,
     /// Bytes written per second.
     pub(super) traffic: u64,
-    /// The brokers that must not get a new replica of it.
+    /// The brokers that must not get a new replica of the partition.
     pub(super) excluded: Vec<usize>,
 }
 
@@ -68,7 +68,7 @@ impl Layout {
         totals
     }
 
-    /// The brokers that a partition can have replicas on.
+    /// The number of brokers that a partition can have replicas on.
     pub(super) fn candidates(&self, partition: &Partition) -> usize {
         let kept = partition.replicas.iter().filter(|broker| self.brokers[**broker].role == Role::Cordoned);
         let is_allowed =

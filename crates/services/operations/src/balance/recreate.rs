@@ -21,7 +21,7 @@ pub(super) async fn recorded_factors(admin: &Admin) -> Result<BTreeMap<TopicPart
     Ok(records(admin).await?.into_values().flatten().collect())
 }
 
-/// Returns each record by its name, with `None` if its topic was deleted.
+/// Returns the recorded replication factors by the names of their configs, with `None` where the topic was deleted.
 async fn records(admin: &Admin) -> Result<BTreeMap<String, Option<(TopicPartition, usize)>>> {
     let configs = admin.describe_config(ResourceType::Broker, "", false).await?;
     let parsed: Vec<_> =
@@ -42,31 +42,40 @@ async fn topic_ids(admin: &Admin, names: BTreeSet<Arc<str>>) -> Result<BTreeMap<
 
 /// Removes the lost replicas of these moves, and returns once their brokers know that.
 pub(super) async fn remove_lost(admin: &Admin, moves: &[Move]) -> Result<()> {
-    let moves: Vec<&Move> = moves.iter().filter(|one| !one.recreated.is_empty()).collect();
+    let moves: Vec<&Move> = moves.iter().filter(|planned| !planned.recreated.is_empty()).collect();
     if moves.is_empty() {
         return Ok(());
     }
-    let ids = topic_ids(admin, moves.iter().map(|one| one.partition.topic.clone()).collect()).await?;
-    let record = |one: &&Move| {
-        let (topic, index) = (&one.partition.topic, one.partition.partition);
-        Some((format!("{FACTOR}{}.{index}.{}.{topic}", one.to.len(), ids.get(topic)?), present()))
+
+    // The factors are recorded first, so that a run that is interrupted after the removal still restores them.
+    let ids = topic_ids(admin, moves.iter().map(|planned| planned.partition.topic.clone()).collect()).await?;
+    let record = |planned: &&Move| {
+        let (topic, index) = (&planned.partition.topic, planned.partition.partition);
+        Some((format!("{FACTOR}{}.{index}.{}.{topic}", planned.to.len(), ids.get(topic)?), present()))
     };
     let records: Vec<_> = moves.iter().filter_map(record).collect();
     admin.alter_config(ResourceType::Broker, "", &records).await?;
-    let remaining = |one: &Move| one.from.iter().copied().filter(|id| !one.recreated.contains(id)).collect();
-    let targets = moves.iter().map(|one| (one.partition.clone(), Some(remaining(one)))).collect();
+
+    let remaining =
+        |planned: &Move| planned.from.iter().copied().filter(|id| !planned.recreated.contains(id)).collect();
+    let targets = moves.iter().map(|planned| (planned.partition.clone(), Some(remaining(planned)))).collect();
     for (partition, result) in admin.alter_reassignments(&targets, true).await? {
         result.map_err(|error| Error::from(error).at(partition))?;
     }
-    // The controller completes a removal at once if the remaining replicas are in sync.
+
+    // The controller completes a removal at once if the remaining replicas are in sync. One that is still pending is cancelled.
     let mut pending = admin.list_reassignments().await?;
     pending.retain(|partition, _| targets.contains_key(partition));
     if let Some(partition) = pending.keys().next() {
-        admin.alter_reassignments(&pending.keys().map(|one| (one.clone(), None)).collect(), true).await?;
+        admin
+            .alter_reassignments(&pending.keys().map(|partition| (partition.clone(), None)).collect(), true)
+            .await?;
         let message = format!("{partition} cannot be repaired while another replica is out of sync.");
         return Err(Error::new(ErrorKind::Conflict, message));
     }
-    let mut brokers: Vec<NodeId> = moves.iter().flat_map(|one| one.recreated.clone()).collect();
+
+    // A broker must have seen the removal before the replica is added again.
+    let mut brokers: Vec<NodeId> = moves.iter().flat_map(|planned| planned.recreated.clone()).collect();
     brokers.sort_unstable();
     brokers.dedup();
     for broker in brokers {
@@ -103,10 +112,14 @@ async fn await_metadata(admin: &Admin, broker: NodeId) -> Result<()> {
         is_applied = !admin.describe_broker_configs(broker, &[&name]).await?.is_empty();
     }
     admin.alter_config(ResourceType::Broker, &resource, &[(name, ConfigChange::Delete)]).await?;
-    let message = || format!("The metadata of broker {broker} lags behind the controller's.");
-    is_applied.then_some(()).ok_or_else(|| Error::new(ErrorKind::Unavailable, message()))
+    if !is_applied {
+        let message = format!("The metadata of broker {broker} lags behind the controller's.");
+        return Err(Error::new(ErrorKind::Unavailable, message));
+    }
+    Ok(())
 }
 
+/// The value of a config that serves only as a marker.
 pub(super) fn present() -> ConfigChange {
     ConfigChange::Set("true".to_owned())
 }

@@ -17,11 +17,11 @@ const RESERVE: &str = "ottla.disk.reserve.bytes";
 pub(super) struct Directory {
     pub(super) path: String,
     pub(super) has_failed: bool,
-    /// Whether it accepts new replicas.
+    /// Whether the directory accepts new replicas.
     pub(super) is_open: bool,
     /// The free bytes, less the reserve and the headroom of live traffic; `u64::MAX` if the broker does not tell.
     pub(super) room: u64,
-    /// The size of each replica in it.
+    /// The size of each replica in the directory.
     pub(super) sizes: HashMap<TopicPartition, u64>,
 }
 
@@ -30,6 +30,7 @@ pub(super) async fn directories(admin: &Admin, broker: NodeId) -> Result<Vec<Dir
     let config = |name: &str| configs.iter().find(|entry| entry.name == name)?.value.as_deref();
     let reserve = config(RESERVE).and_then(|text| text.parse().ok()).unwrap_or(-1);
     let (logs, volumes) = (admin.describe_log_dirs(broker).await?, admin.describe_volumes(broker).await?);
+
     let directories = volumes.into_iter().map(|volume| {
         let room = volume.total_bytes.zip(volume.usable_bytes).map_or(u64::MAX, |(total, usable)| {
             let total = total.unsigned_abs();
@@ -52,8 +53,8 @@ pub(super) async fn directories(admin: &Admin, broker: NodeId) -> Result<Vec<Dir
     Ok(directories.collect())
 }
 
-/// Takes the space for a new replica, and returns its directory. As a broker would, it prefers the one with the fewest
-/// replicas, unless the replica would take most of its room.
+/// Reserves the space for a new replica, and returns its directory. As on a broker, the directory with the fewest
+/// replicas is preferred, unless the replica would take more than half of its room.
 pub(super) fn allocate<'a>(dirs: &'a mut [Directory], name: &TopicPartition, bytes: u64) -> Option<&'a str> {
     let fitting = dirs.iter_mut().filter(|dir| dir.is_open && bytes < dir.room);
     let dir = fitting.min_by_key(|dir| (bytes > dir.room / 2, dir.sizes.len()))?;

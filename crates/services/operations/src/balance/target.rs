@@ -1,4 +1,5 @@
-//! Finds the layout that comes closest to a goal, given what cannot be copied and what does not fit. Pure.
+//! Finds the layout that comes closest to a goal, given what cannot be copied and what does not fit. This module does
+//! no I/O.
 //!
 //! Invariant: a replica that cannot be replaced stays assigned, and its partition is listed as an obstacle.
 
@@ -23,7 +24,7 @@ pub(super) struct Target {
     pub(super) obstacles: Vec<String>,
 }
 
-/// With `balances`, also evens out the load.
+/// Finds the target layout. With `balances`, the load is also evened out.
 pub(super) fn find(survey: &Survey, balances: bool) -> Target {
     let mut too_small = vec![Vec::new(); survey.partitions.len()];
     let mut attempts = 0;
@@ -33,6 +34,8 @@ pub(super) fn find(survey: &Survey, balances: bool) -> Target {
         if overflowing.is_empty() {
             return target;
         }
+
+        // Plan again, with each overflowing broker excluded for the partitions that do not fit on it.
         attempts += 1;
         for (broker, room) in overflowing {
             for (index, partition) in survey.layout.partitions.iter().enumerate() {
@@ -48,37 +51,46 @@ pub(super) fn find(survey: &Survey, balances: bool) -> Target {
     }
 }
 
-/// `too_small` has the brokers that lack the space for each partition.
+/// Places the replicas, without choosing directories. `too_small` lists, for each partition, the brokers that lack the
+/// space for it.
 fn solve(survey: &Survey, too_small: &[Vec<usize>], balances: bool) -> Target {
     let mut movable = Layout { brokers: survey.layout.brokers.clone(), partitions: Vec::new() };
     let (mut staying, mut obstacles) = (Vec::new(), Vec::new());
-    for (index, (now, submitted)) in survey.partitions.iter().zip(&survey.layout.partitions).enumerate() {
+    for (index, (current, submitted)) in survey.partitions.iter().zip(&survey.layout.partitions).enumerate() {
         let must_leave = |broker: &usize| {
-            now.lost.contains(broker) || survey.layout.brokers[*broker].role == Role::Draining
+            current.lost.contains(broker) || survey.layout.brokers[*broker].role == Role::Draining
         };
-        if !now.has_leader {
+        if !current.has_leader {
             if submitted.replicas.iter().any(must_leave) || submitted.replicas.len() < submitted.factor {
                 obstacles.push(format!(
                     "{} has no leader, so its records cannot be copied. Start one of its brokers, or delete the topic.",
-                    now.name
+                    current.name
                 ));
             }
             continue;
         }
+
+        // A lost replica goes to another broker if possible, and is otherwise recreated on its own broker.
         let mut partition = submitted.clone();
-        partition.replicas.retain(|broker| !now.lost.contains(broker));
-        partition.excluded = [&too_small[index][..], &now.lost].concat();
-        if now.may_recreate && movable.candidates(&partition) < partition.factor {
+        partition.replicas.retain(|broker| !current.lost.contains(broker));
+        partition.excluded = [&too_small[index][..], &current.lost].concat();
+        if current.may_recreate && movable.candidates(&partition) < partition.factor {
             partition.excluded.clone_from(&too_small[index]);
         }
+
+        // With too few brokers, some replicas that should leave must stay.
         let missing = partition.factor.saturating_sub(movable.candidates(&partition));
         let is_recreated = |broker: &usize| {
             !partition.excluded.contains(broker) && survey.layout.brokers[*broker].role == Role::Active
         };
-        let mut stays: Vec<usize> =
-            submitted.replicas.iter().copied().filter(|one| must_leave(one) && !is_recreated(one)).collect();
-        // Those that still have their records are replaced last.
-        stays.sort_by_key(|broker| now.lost.contains(broker) || !survey.brokers[*broker].is_up);
+        let mut stays: Vec<usize> = submitted
+            .replicas
+            .iter()
+            .copied()
+            .filter(|broker| must_leave(broker) && !is_recreated(broker))
+            .collect();
+        // Replicas that still have their records are the first to stay.
+        stays.sort_by_key(|broker| current.lost.contains(broker) || !survey.brokers[*broker].is_up);
         stays.truncate(missing);
         if missing > 0 {
             obstacles.push(shortage(survey, index, partition.factor - missing, &too_small[index]));
@@ -88,11 +100,14 @@ fn solve(survey: &Survey, too_small: &[Vec<usize>], balances: bool) -> Target {
         movable.partitions.push(partition);
         staying.push((index, stays));
     }
+
     plan::solve(&mut movable, balances);
     let (mut layout, mut recreated) = (survey.layout.clone(), BTreeSet::new());
     for (solved, (index, stays)) in movable.partitions.into_iter().zip(staying) {
         let (lost, replicas) = (&survey.partitions[index].lost, &mut layout.partitions[index].replicas);
-        recreated.extend(solved.replicas.iter().filter(|one| lost.contains(one)).map(|one| (index, *one)));
+        recreated.extend(
+            solved.replicas.iter().filter(|broker| lost.contains(broker)).map(|broker| (index, *broker)),
+        );
         if stays.is_empty() || solved.replicas.iter().any(|broker| !replicas.contains(broker)) {
             *replicas = [solved.replicas, stays].concat();
         }
@@ -100,6 +115,7 @@ fn solve(survey: &Survey, too_small: &[Vec<usize>], balances: bool) -> Target {
     Target { layout, directories: BTreeMap::new(), recreated, obstacles }
 }
 
+/// Explains why a partition cannot get all its replicas.
 fn shortage(survey: &Survey, index: usize, available: usize, too_small: &[usize]) -> String {
     let (name, partition) = (&survey.partitions[index].name, &survey.layout.partitions[index]);
     let Some(broker) = too_small.first().map(|broker| &survey.brokers[*broker]) else {
@@ -122,22 +138,23 @@ fn allocate(survey: &Survey, target: &mut Target) -> Vec<(usize, u64)> {
     let mut directories: Vec<_> = survey.brokers.iter().map(|broker| broker.directories.clone()).collect();
     let mut new = Vec::new();
     for (index, partition) in target.layout.partitions.iter().enumerate() {
-        let now = &survey.partitions[index];
+        let current = &survey.partitions[index];
         for &broker in &partition.replicas {
             if !survey.layout.partitions[index].replicas.contains(&broker)
                 || target.recreated.contains(&(index, broker))
             {
                 new.push((partition.bytes, index, broker));
-            } else if !now.replicas.contains(&survey.brokers[broker].id) {
-                // A move in flight needs space for the rest.
+            } else if !current.replicas.contains(&survey.brokers[broker].id) {
+                // A move in flight still needs space for the bytes that it has not copied yet.
                 for dir in &mut directories[broker] {
                     let rest =
-                        dir.sizes.get(&now.name).map_or(0, |size| partition.bytes.saturating_sub(*size));
+                        dir.sizes.get(&current.name).map_or(0, |size| partition.bytes.saturating_sub(*size));
                     dir.room = dir.room.saturating_sub(rest);
                 }
             }
         }
     }
+
     new.sort_unstable_by(|a, b| b.cmp(a));
     let mut overflowing = BTreeSet::new();
     for (bytes, index, broker) in new {

@@ -1,6 +1,7 @@
 //! Kafka's replication throttle, for the moves that are in flight.
 //!
-//! The traffic of in-sync replicas counts against the rate if their partition is listed, so only those in flight are.
+//! Kafka counts the traffic of in-sync replicas against the rate if their partition is listed, so only the partitions
+//! in flight are listed.
 //!
 //! Invariant: only the throttles that this module set are removed. Each is marked in the same request, so a later run
 //! recognizes it: a throttled replica `0:3` by a second entry `0:03`, and a rate by a config named
@@ -36,7 +37,8 @@ pub(super) async fn set_rates(admin: &Admin, rate: u64) -> Result<()> {
                 admin.alter_config(ResourceType::Broker, &name, &changes).await
             }
         };
-        // A broker that has just failed is listed until its session expires. A rate alone throttles nothing.
+        // A broker that has just failed is listed until its session expires, and is skipped. A rate left on it is
+        // harmless, because it throttles nothing without listed replicas.
         tokio::select! {
             result = alter => result?,
             () = super::execute::until_any_down(admin, &ids) => {}
@@ -45,15 +47,19 @@ pub(super) async fn set_rates(admin: &Admin, rate: u64) -> Result<()> {
     Ok(())
 }
 
+/// Returns the changes that set the rate config `key` with its marker, or that restore its previous value if `rate` is
+/// 0.
 fn rate_changes(configs: &[ConfigEntry], key: &str, rate: u64) -> Vec<(String, ConfigChange)> {
     let prefix = format!("{key}.ottla.");
     let current = configs.iter().find(|entry| entry.name == key);
     let marker = configs.iter().map(|entry| entry.name.as_str()).find(|name| name.starts_with(&prefix));
-    let is_current = |own: &str| current.is_some_and(|entry| entry.value.as_ref().is_none_or(|it| it == own));
+    let is_current =
+        |own: &str| current.is_some_and(|entry| entry.value.as_ref().is_none_or(|value| value == own));
     let previous = match marker.and_then(|name| name[prefix.len()..].split_once(".was.")) {
         Some((own, previous)) if is_current(own) => previous,
         _ => current.and_then(|entry| entry.value.as_deref()).unwrap_or(UNSET),
     };
+
     let mut changes = Vec::from_iter(marker.map(|name| (name.to_owned(), ConfigChange::Delete)));
     if rate > 0 {
         let marker = format!("{prefix}{rate}.was.{previous}");
@@ -73,8 +79,8 @@ pub(super) async fn set_replicas(admin: &Admin, topic: &str, moves: &[&Move]) ->
     let alter = async {
         let configs = admin.describe_config(ResourceType::Topic, topic, false).await?;
         let change = |key: &str, brokers: fn(&Move) -> Vec<NodeId>| {
-            let own = moves.iter().flat_map(|one| {
-                brokers(one).into_iter().map(|id| format!("{}:{id}", one.partition.partition))
+            let own = moves.iter().flat_map(|planned| {
+                brokers(planned).into_iter().map(|id| format!("{}:{id}", planned.partition.partition))
             });
             let list = replace_own(&entries(&configs, key), own);
             (
@@ -82,8 +88,10 @@ pub(super) async fn set_replicas(admin: &Admin, topic: &str, moves: &[&Move]) ->
                 if list.is_empty() { ConfigChange::Delete } else { ConfigChange::Set(list.join(",")) },
             )
         };
-        let changes =
-            [change(REPLICAS[0], |one| one.from.clone()), change(REPLICAS[1], |one| one.added().collect())];
+        let changes = [
+            change(REPLICAS[0], |planned| planned.from.clone()),
+            change(REPLICAS[1], |planned| planned.added().collect()),
+        ];
         admin.alter_config(ResourceType::Topic, topic, &changes).await
     };
     match alter.await {
@@ -124,12 +132,13 @@ pub(super) async fn marked_moves(admin: &Admin) -> Result<BTreeSet<TopicPartitio
         let others = replace_own(&list, []);
         let own = list.iter().filter(|entry| !others.iter().any(|other| other == *entry));
         let marked: BTreeSet<i32> = own.filter_map(|entry| entry.split_once(':')?.0.parse().ok()).collect();
-        moving.retain(|one| one.topic != topic || marked.contains(&one.partition.0));
+        moving.retain(|partition| partition.topic != topic || marked.contains(&partition.partition.0));
     }
     Ok(moving)
 }
 
-/// Removes its throttles, also those of an interrupted run, except where their topic is still being reassigned.
+/// Removes this module's throttles, also those of an interrupted run, except where their topic is still being
+/// reassigned.
 pub(super) async fn clear(admin: &Admin) -> Result<()> {
     let moving: BTreeSet<Arc<str>> =
         admin.list_reassignments().await?.into_keys().map(|partition| partition.topic).collect();

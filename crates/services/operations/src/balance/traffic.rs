@@ -27,6 +27,7 @@ pub(super) async fn measure(admin: &Admin, sample: Duration) -> Result<HashMap<T
     if first.values().all(|log| log.bytes == 0) {
         return Ok(HashMap::new());
     }
+
     tokio::time::sleep(sample).await;
     let (last, seconds) = (local_logs(admin).await?, since.elapsed().as_secs_f64());
     let rates = last.into_iter().filter_map(|(name, last)| {
@@ -36,7 +37,8 @@ pub(super) async fn measure(admin: &Admin, sample: Duration) -> Result<HashMap<T
     Ok(rates.collect())
 }
 
-/// Retention hides the growth of a log, and compaction the size of its records, so the larger estimate counts.
+/// Estimates the bytes written between two samples, from the offsets and from the growth of the log. Retention hides
+/// the growth, and compaction the size of the records, so the larger estimate counts.
 fn bytes_written(first: LocalLog, last: LocalLog) -> f64 {
     let records = (last.end - first.end).max(0) as f64;
     let by_offsets = |log: LocalLog| match log.end - log.start {
@@ -58,6 +60,7 @@ async fn local_logs(admin: &Admin) -> Result<HashMap<TopicPartition, LocalLog>> 
     if sizes.is_empty() {
         return Ok(HashMap::new());
     }
+
     let list = async |spec: OffsetSpec| {
         let asked: Vec<_> = sizes.keys().map(|name| (name.clone(), spec)).collect();
         let listed = admin.list_offsets(&asked).await?.into_iter();
@@ -70,6 +73,7 @@ async fn local_logs(admin: &Admin) -> Result<HashMap<TopicPartition, LocalLog>> 
     if starts.is_empty() {
         starts = list(OffsetSpec::Earliest).await?;
     }
+
     let logs = sizes.iter().filter_map(|(name, bytes)| {
         Some((name.clone(), LocalLog { bytes: *bytes, start: *starts.get(name)?, end: *ends.get(name)? }))
     });

@@ -16,14 +16,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// PostgreSQL's limit for the name of a slot.
 const SLOT_BYTES_MAX: usize = 63;
 
-/// The regular expressions for the databases that a capture of MySQL reads.
+/// The setting with the regular expressions for the databases that a MySQL capture reads.
 const DATABASE_LIST: &str = "database.include.list";
 
-/// How the names of the settings begin that a URL gives, apart from the database.
+/// The prefixes of the settings that come from a URL, apart from the database's name.
 const CONNECTION_SETTINGS: [&str; 5] =
     ["database.hostname", "database.port", "database.user", "database.password", "database.ssl"];
 
-/// SQL needs these converters, or those for Avro.
+/// The settings of every capture. The SQL server needs these converters, or those for Avro.
 const COMMON_SETTINGS: [(&str, &str); 7] = [
     ("ottla.resnapshot", "auto"),
     (TABLE_TOPICS, "true"),
@@ -40,7 +40,7 @@ const COMMON_SETTINGS: [(&str, &str); 7] = [
 pub struct Capture {
     /// The connector's name.
     pub name: String,
-    /// Its configuration.
+    /// The connector's configuration.
     pub config: BTreeMap<String, String>,
 }
 
@@ -64,6 +64,7 @@ impl Capture {
         if database.is_empty() {
             return Err(invalid());
         }
+
         let name = name.unwrap_or(&database);
         let mut capture = Self { name: name.to_owned(), config: BTreeMap::new() };
         let (user_variable, password_variable) = match url.scheme() {
@@ -81,11 +82,15 @@ impl Capture {
             }
             _ => return Err(invalid()),
         };
+
         for (setting, value) in COMMON_SETTINGS {
             capture.set(setting, value);
         }
-        capture
-            .set("topic.prefix", name.replace(|one: char| !one.is_ascii_alphanumeric() && one != '-', "_"));
+        capture.set(
+            "topic.prefix",
+            name.replace(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-', "_"),
+        );
+
         capture.set("database.hostname", host);
         let user = Some(decode(url.username())).filter(|user| !user.is_empty());
         for (setting, value) in [
@@ -95,6 +100,7 @@ impl Capture {
         ] {
             capture.config.extend(value.map(|value| (setting.to_owned(), value)));
         }
+
         for (parameter, value) in url.query_pairs() {
             let is_postgres = url.scheme().starts_with("postgres");
             match &*parameter {
@@ -126,6 +132,7 @@ impl Capture {
                 self.name
             )));
         }
+
         config.remove("database.port");
         let is_connection = |name: &str| CONNECTION_SETTINGS.iter().any(|prefix| name.starts_with(prefix));
         config.extend(std::mem::take(&mut self.config).into_iter().filter(|(name, _)| is_connection(name)));
@@ -189,7 +196,7 @@ impl Capture {
     fn use_postgres(&mut self, database: &str) {
         let mut slot = format!(
             "ottla_{}",
-            self.name.to_ascii_lowercase().replace(|one: char| !one.is_ascii_alphanumeric(), "_")
+            self.name.to_ascii_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "_")
         );
         slot.truncate(SLOT_BYTES_MAX);
         self.set("connector.class", "io.debezium.connector.postgresql.PostgresConnector");
@@ -198,7 +205,7 @@ impl Capture {
         self.set("publication.name", slot);
         self.set("publication.autocreate.mode", "filtered");
         self.set("publish.via.partition.root", "true");
-        // A month has no length in microseconds.
+        // Intervals are captured as text, because a month has no fixed length in microseconds.
         self.set("interval.handling.mode", "string");
     }
 
@@ -234,8 +241,8 @@ impl Capture {
         let started_at = Instant::now();
         loop {
             let description = super::describe(session, &self.name).await?;
-            let has_news = !description.topics.is_empty() || description.summary.error.is_some();
-            if has_news || started_at.elapsed() > START_TIMEOUT {
+            let has_started = !description.topics.is_empty() || description.summary.error.is_some();
+            if has_started || started_at.elapsed() > START_TIMEOUT {
                 return Ok(description);
             }
             tokio::time::sleep(POLL_INTERVAL).await;

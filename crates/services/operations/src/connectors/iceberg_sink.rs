@@ -22,13 +22,13 @@ const OPERATION_FIELDS: [&str; 2] = ["__deleted", "__op"];
 pub struct IcebergSink {
     /// The connector's name.
     pub name: String,
-    /// Its configuration.
+    /// The connector's configuration.
     pub config: BTreeMap<String, String>,
     /// What was guessed, or will not work.
     pub warnings: Vec<String>,
 }
 
-/// A record with a value. A part that is not JSON is null.
+/// A sampled record that has a value. A key or value that is not JSON is null here.
 struct Sampled {
     key: Json,
     key_format: Option<Format>,
@@ -66,11 +66,11 @@ impl Sampled {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum IcebergHistory {
-    /// The sink expires them no earlier than this after they were replaced.
+    /// The sink expires snapshots no earlier than this long after they were replaced.
     AtLeast(Duration),
-    /// S3 Tables expires them.
+    /// S3 Tables expires the snapshots by its own settings.
     ByCatalog,
-    /// The sink neither expires them nor merges files.
+    /// The sink neither expires snapshots nor merges files.
     WithoutUpkeep,
 }
 
@@ -88,6 +88,7 @@ impl IcebergSink {
         let policy = configs.iter().find(|config| config.name == "cleanup.policy");
         let policy = policy.and_then(|policy| policy.value.as_deref()).unwrap_or_default();
         let is_compacted = policy.contains("compact");
+
         let mut sink = Self::appending(topic, catalog, table);
         if sample.iter().any(Sampled::is_change_event) {
             sink.apply_change_events(sample.iter().any(|record| record.key_format.is_some()));
@@ -99,6 +100,7 @@ impl IcebergSink {
             sink.apply_change_events(is_compacted);
             return Ok(sink);
         }
+
         if sample.is_empty() {
             sink.warnings.push(format!(
                 "{topic} has no records yet. If it will have change events, create the sink after the first."
@@ -107,10 +109,13 @@ impl IcebergSink {
             sink.warnings.push(format!("The first values of {topic} have no fields that could be columns, so they will be dead letters. \
                 To keep text in the column value, add -c value.converter=StringConverter -c transforms=v -c 'transforms.v.type=HoistField$Value' -c transforms.v.field=value."));
         }
+
         let is_view = topic.starts_with("view.");
         if is_view && sample.iter().any(|record| !record.has_schema) {
             sink.warnings.push("This view's records are plain JSON, so a new table has doubles for its decimals, and text for its times. For exact types, drop the view and create it again.".to_owned());
         }
+
+        // Decide whether records replace rows, and by which field or key.
         let has_row_keys = !sample.is_empty() && sample.iter().all(Sampled::has_key_in_value);
         let operation_field = OPERATION_FIELDS
             .into_iter()
@@ -122,6 +127,7 @@ impl IcebergSink {
         } else if is_compacted {
             sink.upsert_by_key(&sample, is_view);
         }
+
         sink.cast_mixed_numbers(&sample);
         sink.check_history(session, topic, policy).await?;
         Ok(sink)
@@ -142,7 +148,8 @@ impl IcebergSink {
         Ok(())
     }
 
-    /// Returns how its settings bound the table's history. The sink warns of a table that differs.
+    /// Returns how the sink's settings bound the table's history. The running sink warns if the table's own settings
+    /// differ.
     pub fn history(&self) -> IcebergHistory {
         let setting = |name: &str| self.config.get(name).map(|value| value.trim());
         if setting("iceberg.tables.upkeep-enabled").is_some_and(|value| value.eq_ignore_ascii_case("false")) {
@@ -216,13 +223,17 @@ impl IcebergSink {
         }
     }
 
+    /// Configures upserts for a compacted topic. The key gets a column of its own, unless the value repeats the key's
+    /// fields.
     fn upsert_by_key(&mut self, sample: &[Sampled], is_view: bool) {
         self.set("iceberg.tables.upsert-mode-enabled", "true");
         let repeats_key = !sample.is_empty() && sample.iter().all(Sampled::repeats_key);
-        // A view may get a group whose key is null.
+        // A view always needs the key column, because it may get a group whose key is null, which cannot identify a
+        // row.
         if repeats_key && !is_view && sample.iter().all(Sampled::has_id_types) {
             return;
         }
+
         self.set("iceberg.tables.key-column", "_key");
         // The sink needs the key's fields if they identify the rows of an existing table.
         if repeats_key {
@@ -237,7 +248,8 @@ impl IcebergSink {
         self.set("key.converter", if is_text { "StringConverter" } else { "ByteArrayConverter" });
     }
 
-    /// The first record decides a column's type, and a `long` for the price 10 would reject 10.5.
+    /// Casts the fields that have both integers and fractions in the sample to doubles. Otherwise the first record
+    /// would decide the column's type, and a `long` for the price 10 would reject 10.5.
     fn cast_mixed_numbers(&mut self, sample: &[Sampled]) {
         let fields_with = |is_kind: fn(&Json) -> bool| -> BTreeSet<&String> {
             let rows = sample
@@ -301,7 +313,7 @@ fn without_envelope(mut json: Json) -> Json {
     if is_envelope(&json) { json["payload"].take() } else { json }
 }
 
-/// Whether a CDC connector has created the topic for its change events, before the first.
+/// Whether a CDC connector has created the topic for change events, although none has arrived yet.
 async fn has_table_topic(session: &Session, topic: &str) -> Result<bool> {
     let Some(name) = capture_of(session, topic).await? else { return Ok(false) };
     let config = super::describe(session, &name).await?.config;
@@ -309,7 +321,8 @@ async fn has_table_topic(session: &Session, topic: &str) -> Result<bool> {
     Ok(!has_transforms && has_table_topics(|name| config[name].as_str()))
 }
 
-/// Returns the CDC connector that writes the topic. Its rows may look like any others.
+/// Returns the CDC connector that writes the topic. The records alone do not show this, because they may be plain
+/// rows.
 async fn capture_of(session: &Session, topic: &str) -> Result<Option<String>> {
     for connector in super::list(session).await? {
         let class = connector.class.as_str().unwrap_or_default();

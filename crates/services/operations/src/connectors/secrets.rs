@@ -22,7 +22,8 @@ const SECRET_NAMES: [&str; 13] = [
     "headers",
 ];
 
-/// A password in a URL or connection string is between the two groups.
+/// Patterns for a password in a URL or in a connection string. In each, the password lies between the two capture
+/// groups.
 static IN_TEXT: LazyLock<[Regex; 2]> = LazyLock::new(|| {
     [
         r"(://[^/:@\s]*:|:thin:\w+/)[^\s?;]*(@)",
@@ -47,12 +48,15 @@ pub(super) fn hide_passwords(config: &mut Json, definitions: &[Json]) {
     }
 }
 
-/// Masks passwords within any text, and settings that have the name of a secret. Those of clients and converters have no definition.
+/// Masks passwords within any text, and settings whose name suggests a secret. The names must be guessed, because the
+/// settings of clients and converters have no definition.
 pub fn hide_secrets(value: &mut Json) {
     match value {
-        Json::String(text) => IN_TEXT.iter().for_each(|pattern| {
-            *text = pattern.replace_all(text, format!("${{1}}{MASK}${{2}}")).into_owned()
-        }),
+        Json::String(text) => {
+            for pattern in IN_TEXT.iter() {
+                *text = pattern.replace_all(text, format!("${{1}}{MASK}${{2}}")).into_owned();
+            }
+        }
         Json::Array(items) => items.iter_mut().for_each(hide_secrets),
         Json::Object(members) => {
             for (name, member) in members.iter_mut().filter(|(name, _)| *name != "name") {

@@ -5,7 +5,8 @@ use serde_json::json;
 use super::{describe, set_offsets, validate};
 use crate::{Error, Result, Session};
 
-/// A table is `schema.table`, or only its name. The connector keeps its state, and takes the request up when it next streams.
+/// Asks a capture to send these tables again. A table is `schema.table`, or only its name. The connector keeps running
+/// or stopped as it is, and takes the request up when it next streams.
 ///
 /// # Errors
 /// A connector that is not one of Ottla's captures, or an unavailable worker.
@@ -22,7 +23,8 @@ pub async fn request_snapshot(session: &Session, name: &str, tables: &[String]) 
             "{name} is not a capture of PostgreSQL, MySQL or MariaDB that is built into Ottla."
         )));
     };
-    // The connector serves each id once.
+
+    // The connector serves each request id once, so every request needs a new id.
     let id = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos().to_string();
     let request =
         |table| json!({"partition": {"server": prefix, "ottla.snapshot": table}, "offset": {"request": id}});

@@ -37,7 +37,7 @@ impl Rejoin {
                 Some(Some(first)) if first.offset < end => {
                     rows.push(Divergence { from: first.offset, records: end - first.offset, ..row.clone() });
                 }
-                // Also a record that was written after the plan.
+                // The row is also kept if its first record was written after the plan, or is unknown.
                 _ => rows.push(row.clone()),
             }
         }
@@ -55,9 +55,10 @@ impl Mirror<'_> {
         if before.mirror.topics.values().all(|topic| topic.stored.stop.is_none()) {
             return Ok(None);
         }
+
         // An empty update makes the brokers read the source now.
         self.command(MirrorCommand::Update(Properties::new())).await?;
-        let status = select(self.synced(before.mirror.version).await?, patterns)?;
+        let status = select(self.await_sync(before.mirror.version).await?, patterns)?;
         if let Some(error) = &status.mirror.source_error {
             let message = format!("The topics stay writable, because the source cannot be read: {error}");
             return Err(Error::new(ErrorKind::Unavailable, message));
@@ -69,6 +70,7 @@ impl Mirror<'_> {
                 )));
             }
         }
+
         self.check_topics(&commands(&status)).await?;
         let diverged = self.written_since_stop(&status).await?;
         Ok(Some(Rejoin { diverged, own_topics: self.own_topics().await?, status }))
@@ -93,6 +95,7 @@ impl Mirror<'_> {
                     .map(|index| (TopicPartition::new(name.as_str(), index), OffsetSpec::Latest)),
             );
         }
+
         let mut rows = Vec::new();
         for (partition, end) in self.admin.list_offsets(&wanted).await? {
             let key = (partition.topic.to_string(), partition.partition.0);
@@ -112,7 +115,8 @@ impl Mirror<'_> {
         Ok(rows)
     }
 
-    /// Makes the topics read-only, quarantines what was written here, and waits until they are mirroring. It can be repeated.
+    /// Makes the topics read-only, quarantines what was written here, and waits until the topics are mirroring. The
+    /// call can be repeated after a failure.
     ///
     /// # Errors
     /// A replica does not truncate in time, or a group of the source still has members here.
@@ -121,14 +125,15 @@ impl Mirror<'_> {
         if status.mirror.state == State::Stopped {
             self.set_state(State::Mirroring).await?;
         }
-        let truncated = self.truncated(&status).await?;
+        let await_truncation = self.await_truncation(&status).await?;
         // Until the next comparison, the status has the problems of the stopped mirror.
-        self.synced(truncated.mirror.version - 1).await?;
-        self.fetched().await
+        self.await_sync(await_truncation.mirror.version - 1).await?;
+        self.await_fetches().await
     }
 }
 
-/// Keeps the topics that a return applies to. One that has moved here for good must be named.
+/// Keeps the topics that a rejoin applies to. A promoted topic has moved here for good, and is included only if it is
+/// named or if all topics were promoted.
 fn select(status: Status, patterns: Option<&str>) -> Result<Status> {
     let patterns = patterns.filter(|list| list.trim() != ".*");
     let mut status = status.select(patterns)?;

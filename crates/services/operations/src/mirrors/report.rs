@@ -22,15 +22,15 @@ pub struct Lag {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Summary {
-    /// Its name.
+    /// The mirror's name.
     pub mirror: String,
     /// The address of the source cluster.
     pub source: String,
-    /// The id of that cluster, once it is known.
+    /// The id of the source cluster, once it is known.
     pub source_cluster_id: Option<String>,
-    /// Its state.
+    /// The mirror's state.
     pub state: State,
-    /// The number of its topics.
+    /// The number of mirrored topics.
     pub topic_count: usize,
     /// The number of partitions that have failed.
     pub failed_partitions: usize,
@@ -52,13 +52,13 @@ pub struct Description {
     pub source_error: Option<String>,
     /// What needs attention.
     pub problems: Vec<String>,
-    /// What needs no action.
+    /// Remarks that need no action.
     pub notes: Vec<String>,
     /// What holds up a change of state.
     pub waiting_for: Vec<String>,
-    /// Its topics.
+    /// The mirrored topics.
     pub topics: Vec<TopicRow>,
-    /// Their partitions.
+    /// The partitions of those topics.
     pub partitions: Vec<PartitionRow>,
 }
 
@@ -66,18 +66,18 @@ pub struct Description {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct TopicRow {
-    /// Its name.
+    /// The topic's name.
     pub topic: String,
-    /// The number of its partitions.
+    /// The number of partitions.
     pub partitions: i32,
-    /// Their states; `None` for a leader that does not respond.
+    /// The distinct states of the partitions; `None` stands for a leader that does not respond.
     pub state: BTreeSet<Option<PartitionState>>,
-    /// Their lag.
+    /// The lag of all the topic's partitions.
     #[serde(flatten)]
     pub lag: Lag,
 }
 
-/// A mirrored partition. Its figures are `None` if its leader does not respond.
+/// A mirrored partition. The figures are `None` if its leader does not respond.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct PartitionRow {
@@ -85,7 +85,7 @@ pub struct PartitionRow {
     pub topic: String,
     /// The partition's index.
     pub partition: i32,
-    /// Its state.
+    /// The partition's state.
     pub state: Option<PartitionState>,
     /// The end of the source at the last fetch.
     pub source_offset: Option<i64>,
@@ -93,9 +93,9 @@ pub struct PartitionRow {
     pub destination_offset: Option<i64>,
     /// The offsets that the source deleted before they were copied.
     pub lost: Option<Vec<Range<i64>>>,
-    /// What is wrong with it.
+    /// What is wrong with the partition.
     pub error: Option<String>,
-    /// Its lag.
+    /// The partition's lag.
     #[serde(flatten)]
     pub lag: Lag,
 }
@@ -114,7 +114,7 @@ pub struct Loss {
     pub not_copied: Option<i64>,
     /// The first offset of the transactions that are open in the copy.
     pub aborted_from: Option<i64>,
-    /// If not, the source may have more than the last fetch saw.
+    /// Whether `not_copied` is exact. If not, the source may have more than the last fetch saw.
     pub is_exact: bool,
     /// An error or a loss from before the failover.
     pub earlier_problem: Option<String>,

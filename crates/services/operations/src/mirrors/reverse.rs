@@ -25,9 +25,9 @@ pub struct Divergence {
     pub topic: String,
     /// The partition's index.
     pub partition: i32,
-    /// Their first offset.
+    /// The first offset of those records.
     pub from: i64,
-    /// The number of their offsets.
+    /// The number of offsets that they span.
     pub records: i64,
     /// The first offset of the transactions that the failover aborted.
     pub aborted_from: Option<i64>,
@@ -66,10 +66,11 @@ impl Reversal {
 }
 
 impl Mirror<'_> {
-    /// Reads from the cluster of `settings` where its copies of this cluster ended.
+    /// Plans a reversal. Reads from the cluster of `settings` where its copies of this cluster's topics ended.
     ///
     /// # Errors
-    /// It has no stopped mirror of this cluster, the topics do not match, or the controller would refuse one.
+    /// That cluster has no stopped mirror of this one, the topics do not match, or the controller would refuse a
+    /// topic.
     pub async fn plan_reversal(&self, mut settings: Properties, patterns: Option<&str>) -> Result<Reversal> {
         let parsed = Settings::parse(&settings).map_err(|error| Error::invalid(error.to_string()))?;
         let mut client = parsed.login;
@@ -77,6 +78,8 @@ impl Mirror<'_> {
         let session = Session::new(Target::take(&mut client)?);
         let (other, own_id) = (session.admin().await?, self.admin.describe_cluster().await?.cluster_id);
         let other_id = other.describe_cluster().await?.cluster_id;
+
+        // Find the other cluster's mirror of this one, with only its stopped topics.
         let mut forward = list(other).await.map_err(|error| match error.kind {
             ErrorKind::Denied => Error::new(
                 error.kind,
@@ -84,14 +87,14 @@ impl Mirror<'_> {
             ),
             _ => error,
         })?;
-        forward
-            .iter_mut()
-            .for_each(|one| one.mirror.topics.retain(|_, topic| topic.stored.state == State::Stopped));
-        forward.retain(|one| {
-            one.mirror.source_cluster_id.as_ref() == Some(&own_id) && !one.mirror.topics.is_empty()
+        for status in &mut forward {
+            status.mirror.topics.retain(|_, topic| topic.stored.state == State::Stopped);
+        }
+        forward.retain(|status| {
+            status.mirror.source_cluster_id.as_ref() == Some(&own_id) && !status.mirror.topics.is_empty()
         });
         if forward.len() > 1 {
-            forward.retain(|one| one.name == self.name);
+            forward.retain(|status| status.name == self.name);
         }
         let missing = "The source has no mirror of this cluster with promoted or failed-over topics. If it has several, give the name of one.";
         let mut forward =
@@ -99,7 +102,9 @@ impl Mirror<'_> {
         if patterns.is_none() {
             forward.remove_excluded();
         }
-        let existing = list(self.admin).await?.into_iter().find(|one| one.name == self.name);
+
+        // An interrupted reversal is resumed: the topics that it has already reversed are left out.
+        let existing = list(self.admin).await?.into_iter().find(|status| status.name == self.name);
         if let Some(Status { mirror, .. }) = &existing {
             if mirror.state == State::Stopped || mirror.source_cluster_id.as_ref() != Some(&other_id) {
                 return Err(Error::new(
@@ -113,12 +118,14 @@ impl Mirror<'_> {
             forward
                 .mirror
                 .topics
-                .retain(|name, _| mirror.topics.get(name).is_none_or(|one| one.stored.stop.is_some()));
+                .retain(|name, _| mirror.topics.get(name).is_none_or(|topic| topic.stored.stop.is_some()));
         }
+
         settings.insert(SOURCE_CLUSTER_ID.to_owned(), other_id);
         let patterns = (patterns.is_none() && forward.mirror.state == State::Stopped)
             .then(|| forward.mirror.started.clone().unwrap_or_else(|| ".*".to_owned()));
         let settings = forward.mirror.filters.clone().into_iter().chain(settings).collect();
+
         let diverged = self.diverged(&mut forward).await?;
         self.check_reversal(&self.reverse_commands(&forward)?).await?;
         let new_topics = match &patterns {
@@ -148,7 +155,7 @@ impl Mirror<'_> {
                 stop_epoch,
             }];
             for index in 0..topic.partitions {
-                // A partition that was added after the stop has nothing in common.
+                // A partition that was added after the stop shares no records with the other cluster.
                 let common_end = stopped(forward, name, index)?.stopped_at.unwrap_or(0);
                 commands.push(TopicCommand::Partition(index, PartitionChange::TruncateTo(common_end)));
             }
@@ -157,13 +164,15 @@ impl Mirror<'_> {
         Ok(topics)
     }
 
-    /// Like [`Mirror::check_topics`], for a mirror that may not exist yet. The controller checks that last.
+    /// Like [`Mirror::check_topics`], for a mirror that may not exist yet. The controller checks the mirror's
+    /// existence last, so the other errors still show.
     async fn check_reversal(&self, topics: &[TopicCommands]) -> Result<()> {
         let cluster = self.admin.cluster();
         for resources in requests(topics) {
             let request = IncrementalAlterConfigsRequest { resources, validate_only: true };
             let response = cluster.retry("checking a reversal", || cluster.call_any(&request)).await?;
-            // A dry run needs no permission to make the change, and without it the mirror is not created.
+            // Only `INVALID_REQUEST` counts. A dry run needs no permission to make the change, and a real run without
+            // it fails to create the mirror.
             let mut rows = response.responses.into_iter();
             if let Some(row) = rows.find(|row| row.error_code == ErrorCode::INVALID_REQUEST) {
                 return Err(Error::invalid(format!(
@@ -176,7 +185,8 @@ impl Mirror<'_> {
         Ok(())
     }
 
-    /// Also leaves out the topics and partitions that this cluster lacks, which are then copied as new ones.
+    /// Returns the records that only this cluster has. Also removes from `forward` the topics and partitions that this
+    /// cluster lacks, which are then copied as new ones.
     async fn diverged(&self, forward: &mut Status) -> Result<Vec<Divergence>> {
         let (names, mut wanted) = (Vec::from_iter(forward.mirror.topics.keys().cloned()), Vec::new());
         let described = self
@@ -205,6 +215,7 @@ impl Mirror<'_> {
             );
         }
         forward.mirror.topics.retain(|_, topic| topic.partitions > 0);
+
         let earliest: Vec<_> =
             wanted.iter().map(|(partition, _)| (partition.clone(), OffsetSpec::Earliest)).collect();
         let (starts, mut rows) = (self.admin.list_offsets(&earliest).await?, Vec::new());
@@ -218,6 +229,7 @@ impl Mirror<'_> {
                     first_copied.min(to) - 1
                 )));
             }
+
             let from = stored
                 .stopped_at
                 .unwrap_or(0)
@@ -235,7 +247,8 @@ impl Mirror<'_> {
         Ok(rows)
     }
 
-    /// Returns where a leader epoch ends here. That is below the end of the copy if this cluster has lost its tail.
+    /// Returns where a leader epoch ends in this cluster, or `i64::MAX` if that is unknown. The result is below the
+    /// end of the copy if this cluster has lost its tail.
     async fn epoch_end(&self, partition: &TopicPartition, epoch: Option<i32>) -> Result<i64> {
         let (cluster, Some(leader_epoch)) = (self.admin.cluster(), epoch) else { return Ok(i64::MAX) };
         let partitions = vec![OffsetForLeaderPartition {
@@ -244,6 +257,7 @@ impl Mirror<'_> {
             leader_epoch,
         }];
         let topics = vec![OffsetForLeaderTopic { topic: partition.topic.to_string(), partitions }];
+
         let missing = || {
             Error::new(ErrorKind::Unavailable, format!("The leader of {partition} here does not respond."))
         };
@@ -254,20 +268,26 @@ impl Mirror<'_> {
         Ok(if end < 0 { i64::MAX } else { end })
     }
 
-    /// Fences the producers that have a transaction open on the topics. Its commit would succeed without its records.
+    /// Fences the producers that have a transaction open on the topics. Such a transaction could otherwise commit
+    /// after its records were truncated.
     async fn abort_transactions(&self, forward: &Status) -> Result<()> {
-        for open in
-            self.admin.list_transactions(None, None).await?.iter().filter(|one| one.state == "Ongoing")
+        for open in self
+            .admin
+            .list_transactions(None, None)
+            .await?
+            .iter()
+            .filter(|transaction| transaction.state == "Ongoing")
         {
             let partitions = self.admin.describe_transaction(&open.transactional_id).await?.partitions;
-            if partitions.iter().any(|one| forward.mirror.topics.contains_key(&*one.topic)) {
+            if partitions.iter().any(|partition| forward.mirror.topics.contains_key(&*partition.topic)) {
                 self.admin.terminate_transaction(&open.transactional_id).await?;
             }
         }
         Ok(())
     }
 
-    /// Makes the topics read-only, quarantines what diverged, and waits until they are mirroring. It can be repeated.
+    /// Makes the topics read-only, quarantines what diverged, and waits until the topics are mirroring. The call can
+    /// be repeated after a failure.
     ///
     /// # Errors
     /// A topic has been written by a later promotion, or a replica does not truncate in time.
@@ -280,16 +300,17 @@ impl Mirror<'_> {
             self.create(settings, false).await?;
         }
         if let Err(error) = self.make_read_only(&forward, topics).await {
-            // This succeeds only if no topic was reversed.
+            // Deleting the new mirror succeeds only if no topic was reversed.
             let is_undone = !exists && self.delete().await.is_ok();
             let others = if is_undone { "" } else { " Other topics were reversed; see ottla mirror status." };
             return Err(Error::new(error.kind, error.message + others));
         }
+
         if let Some(patterns) = patterns {
             self.start(&patterns).await?;
         }
-        self.truncated(&forward).await?;
-        self.fetched().await
+        self.await_truncation(&forward).await?;
+        self.await_fetches().await
     }
 
     /// Sends the commands that begin to truncate the writable topics of `status`, unless the controller would refuse one.
@@ -297,28 +318,31 @@ impl Mirror<'_> {
         self.check_topics(&commands).await?;
         self.abort_transactions(status).await?;
         self.command_topics(commands).await?;
+        // A transaction may have begun before the topics became read-only.
         self.abort_transactions(status).await
     }
 
     /// Waits until the topics of `before` are mirroring.
-    pub(super) async fn truncated(&self, before: &Status) -> Result<Status> {
+    pub(super) async fn await_truncation(&self, before: &Status) -> Result<Status> {
         let is_done = |status: &Status| {
             status.has_reached(before, State::Mirroring)
-                && status.mirror.topics.values().all(|one| one.stored.state != State::Truncating)
+                && status.mirror.topics.values().all(|topic| topic.stored.state != State::Truncating)
         };
         self.wait(self.timeout, is_done)
             .await?
             .map_err(|late| late.timed_out("The topics are read-only, but not truncated"))
     }
 
-    /// Returns the status once the truncated partitions have fetched. Until then, one that had to wait looks stalled.
-    pub(super) async fn fetched(&self) -> Result<Status> {
+    /// Returns the status once the truncated partitions have fetched. Until then, a partition that had to wait looks
+    /// stalled.
+    pub(super) async fn await_fetches(&self) -> Result<Status> {
         Ok(self.wait(LEADERS_WAIT, Status::has_fetched).await?.unwrap_or_else(|late| *late))
     }
 }
 
 impl Status {
-    /// Removes the topics that `topics.exclude` has released. They are this cluster's own.
+    /// Removes the topics that `topics.exclude` has released from the mirror. Those belong to the cluster that has the
+    /// copy.
     pub(super) fn remove_excluded(&mut self) {
         let mut topics = std::mem::take(&mut self.mirror.topics);
         topics.retain(|name, topic| {
@@ -329,6 +353,7 @@ impl Status {
     }
 }
 
+/// Returns the stored state of a stopped partition of the other cluster's mirror.
 fn stopped<'a>(
     forward: &'a Status,
     topic: &str,
@@ -337,7 +362,7 @@ fn stopped<'a>(
     let report = forward
         .partitions
         .get(&(topic.to_owned(), index))
-        .filter(|one| one.state == reports::mirrors::PartitionState::Stopped);
+        .filter(|report| report.state == reports::mirrors::PartitionState::Stopped);
     let report = report.ok_or_else(|| {
         Error::new(
             ErrorKind::Unavailable,

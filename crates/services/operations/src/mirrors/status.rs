@@ -26,7 +26,7 @@ pub struct Status {
     pub partitions: BTreeMap<(String, i32), PartitionReport>,
 }
 
-/// Returns `None` for a broker that cannot mirror, such as Apache Kafka.
+/// Returns a broker's reports of the mirrors, or `None` for a broker that cannot mirror, such as Apache Kafka.
 async fn reports_of(admin: &Admin, broker: NodeId) -> Result<Option<Vec<Report>>> {
     let described =
         tokio::time::timeout(TIMEOUT, admin.describe_broker_configs(broker, &[reports::mirrors::STATUS]))
@@ -36,7 +36,7 @@ async fn reports_of(admin: &Admin, broker: NodeId) -> Result<Option<Vec<Report>>
     Ok(reports::mirrors::decode(&chunks.into_iter().filter_map(|chunk| chunk.value).collect::<String>()))
 }
 
-/// Checks that every broker can mirror. Any other would accept writes to the copies.
+/// Checks that every broker can mirror. A broker that cannot would accept writes to the copies.
 pub(super) async fn check_brokers(admin: &Admin) -> Result<()> {
     for broker in admin.describe_cluster().await?.brokers {
         if reports_of(admin, broker.id).await?.is_none() {
@@ -60,12 +60,15 @@ pub async fn list(admin: &Admin) -> Result<Vec<Status>> {
     if responses.iter().all(Result::is_err) {
         responses.pop().transpose()?;
     }
+
     let mut mirrors = BTreeMap::<String, (Option<CoordinatorReport>, Vec<PartitionReport>)>::new();
     for report in responses.into_iter().flatten().flatten().flatten() {
         let (coordinator, partitions) = mirrors.entry(report.name).or_default();
-        *coordinator = coordinator.take().into_iter().chain(report.coordinator).max_by_key(|one| one.version);
+        *coordinator =
+            coordinator.take().into_iter().chain(report.coordinator).max_by_key(|report| report.version);
         partitions.extend(report.partitions);
     }
+
     let status = |(name, (coordinator, mut partitions)): (String, (Option<_>, Vec<PartitionReport>))| {
         let missing = || {
             Error::new(
@@ -73,10 +76,10 @@ pub async fn list(admin: &Admin) -> Result<Vec<Status>> {
                 format!("The broker that coordinates the mirror {name} does not respond. Try again."),
             )
         };
-        // The current leader replaces a deposed one.
-        partitions.sort_by_key(|one| one.leader_epoch);
+        // If two brokers report a partition, the one with the higher leader epoch is collected last, and wins.
+        partitions.sort_by_key(|report| report.leader_epoch);
         let partitions =
-            partitions.into_iter().map(|one| ((one.topic.clone(), one.partition), one)).collect();
+            partitions.into_iter().map(|report| ((report.topic.clone(), report.partition), report)).collect();
         Ok(Status { mirror: coordinator.ok_or_else(missing)?, partitions, name })
     };
     mirrors.into_iter().map(status).collect()
@@ -86,17 +89,19 @@ fn seconds(ms: Option<i64>) -> Option<f64> {
     ms.map(|ms| (ms / 100) as f64 / 10.0)
 }
 
-/// Returns the lag of partitions together.
+/// Returns the combined lag of the partitions that have not stopped.
 fn lag<'a>(partitions: impl Iterator<Item = Option<&'a PartitionReport>>) -> Lag {
-    let open: Option<Vec<_>> =
-        partitions.filter(|one| one.is_none_or(|one| one.state != PartitionState::Stopped)).collect();
+    let open: Option<Vec<_>> = partitions
+        .filter(|report| report.is_none_or(|report| report.state != PartitionState::Stopped))
+        .collect();
     let all = |value: fn(&PartitionReport) -> Option<i64>, combine: fn(i64, i64) -> i64| {
-        open.as_ref()?.iter().map(|one| value(one)).reduce(|one, other| Some(combine(one?, other?)))?
+        let values = open.as_ref()?.iter().map(|report| value(report));
+        values.reduce(|total, next| Some(combine(total?, next?)))?
     };
     Lag {
         lag: all(PartitionReport::lag, i64::saturating_add),
-        lag_seconds: seconds(all(|one| one.lag_ms, i64::max)),
-        fetch_age_seconds: seconds(all(|one| Some(one.fetch_age_ms), i64::max)),
+        lag_seconds: seconds(all(|report| report.lag_ms, i64::max)),
+        fetch_age_seconds: seconds(all(|report| Some(report.fetch_age_ms), i64::max)),
     }
 }
 
@@ -123,9 +128,9 @@ impl Status {
         for (topic, index, report) in self.all_rows() {
             let cause =
                 report.map_or(Some("its leader here does not respond".to_owned()), PartitionReport::problem);
-            cause
-                .into_iter()
-                .for_each(|cause| causes.entry(cause).or_default().push(format!("{topic}-{index}")));
+            if let Some(cause) = cause {
+                causes.entry(cause).or_default().push(format!("{topic}-{index}"));
+            }
         }
         let sentence = |(cause, names): (String, Vec<String>)| match names.len() {
             count @ 4.. => format!("{} and {} more: {cause}", names[..3].join(", "), count - 3),
@@ -208,6 +213,7 @@ impl Status {
             if is_complete {
                 return None;
             }
+
             Some(Loss {
                 topic: topic.clone(),
                 partition: index,
@@ -221,6 +227,7 @@ impl Status {
                 ),
             })
         };
+
         let only_at_source = self.mirror.topics.iter().flat_map(|(name, topic)| {
             topic
                 .uncopied

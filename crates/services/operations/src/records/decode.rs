@@ -27,7 +27,7 @@ pub struct Decoded<'a> {
     pub format: Format,
     /// The result.
     pub text: Cow<'a, str>,
-    /// The id of its schema.
+    /// The id of the schema that decoded the bytes.
     pub schema_id: Option<i32>,
     /// Why the chosen decoder failed. The text is hexadecimal then.
     pub error: Option<String>,
@@ -52,19 +52,20 @@ impl<'a> Decoded<'a> {
     }
 }
 
-/// Decodes the records of a topic. Its pairs are for keys and for values.
+/// Decodes the records of a topic. Each array of two holds the setting for keys, and then that for values.
 pub struct Decoder {
     pub(super) schemas: SchemaDecoder,
     topic: String,
     formats: [Format; 2],
-    /// The binary format that the topic's records have, although single ones may look like text or have a schema id.
+    /// The binary format that most of the topic's records have. It wins over a single record that looks like text or
+    /// like a schema id.
     usual: [Option<Format>; 2],
     /// Whether what is shown as integers looks like floats or doubles.
     pub(super) may_be_floats: [bool; 2],
     internal: Option<CoordinatorLog>,
     /// The type of values that name no schema.
     pub(super) message: Option<Typed>,
-    /// The same for keys.
+    /// The type of keys that name no schema.
     pub(super) key_message: Option<Typed>,
 }
 
@@ -83,7 +84,7 @@ impl Decoder {
         }
     }
 
-    /// Takes the topic's other records into account from now on.
+    /// Infers from a sample of the topic which binary formats its keys and values usually have.
     pub(super) fn learn(&mut self, sample: &Sample) {
         self.usual = [true, false].map(|is_key| {
             let (mut all, mut binary, mut unframed, mut widths) =
@@ -97,14 +98,16 @@ impl Decoder {
                 unframed += usize::from(is_binary && Frame::of(record, is_key).is_none());
                 widths.insert(bytes.len());
             }
+
             match Vec::from_iter(widths)[..] {
                 [width @ (4 | 8)] if 2 * binary > all => Format::integer_of(width),
-                // Much else has two bytes, so this takes more evidence.
+                // Much other data is two bytes long, so `Int16` needs more evidence.
                 [2] if 2 * binary > all && all >= 4 => Some(Format::Int16),
                 [4, 8] => None,
                 _ => (2 * unframed > all).then_some(Format::Hex),
             }
         });
+
         self.may_be_floats = [true, false].map(|is_key| {
             let numbers =
                 Vec::from_iter(sample.with(is_key).filter(|(_, bytes)| bytes.iter().any(|byte| *byte != 0)));
@@ -175,7 +178,7 @@ impl Decoder {
                 .any(|key| key.text == text)
     }
 
-    /// Like [`Self::decode`], but hexadecimal text may end soon after `length` bytes.
+    /// Like [`Self::decode`], but hexadecimal text shows only the first `length` bytes.
     pub(super) fn decode_start<'a>(
         &mut self,
         record: &'a dyn Parts,
@@ -191,6 +194,7 @@ impl Decoder {
                 format.print(bytes).map(|text| Decoded::new(format, text))
             }
         };
+
         let decoded = match chosen {
             Format::Auto | Format::Registry if let Some(decoded) = self.with_schema(record, is_key) => {
                 decoded
@@ -210,7 +214,7 @@ impl Decoder {
         Some(decoded.unwrap_or_else(|error| Decoded { error: Some(error.message), ..hex() }))
     }
 
-    /// Returns `None` for data that has no schema.
+    /// Decodes a key or value with its schema. Returns `None` for data that has no schema.
     fn with_schema(&mut self, record: &dyn Parts, is_key: bool) -> Option<Result<Decoded<'static>>> {
         let bytes = record.part(is_key)?;
         if let Some(log) = self.internal {
@@ -221,12 +225,14 @@ impl Decoder {
                 ..Decoded::new(Format::Auto, fields.to_string())
             }));
         }
+
         let Some(frame) = Frame::of(record, is_key) else {
             let message = if is_key { &self.key_message } else { &self.message };
             return Some(message.clone()?.decode(bytes.clone()));
         };
         let is_certain = frame.is_in_header || self.formats[usize::from(!is_key)] == Format::Registry;
-        // Many 64-bit integers, and some other binary data, begin like a schema id.
+        // Many 64-bit integers, and some other binary data, begin like a schema id. Such data counts as having a
+        // schema only if it decodes, or names a schema of this topic.
         match (self.usual(is_key), bytes.len()) {
             (Some(Format::Int64), 8) if !is_certain => None,
             (Some(Format::Hex), _) | (_, 8) if !is_certain => {

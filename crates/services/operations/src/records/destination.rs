@@ -24,16 +24,16 @@ use super::{
 };
 use crate::{Error, Result, Session, time};
 
-/// The records that a preview shows.
+/// How many records a preview shows.
 pub(super) const PREVIEW: usize = 5;
 
 /// The timestamps of imported records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Timestamps {
-    /// Their own, even if retention then deletes them.
+    /// Records keep their own timestamps, even if retention then deletes them.
     Keep,
-    /// The time of the import.
+    /// Records get the time of the import.
     Now,
 }
 
@@ -100,7 +100,7 @@ pub struct Destination<'a> {
     limits: Limits,
     encoders: BTreeMap<(bool, Printed), Encoder>,
     admitted_bytes: usize,
-    /// Whether a key, and a value, of another format has been noted.
+    /// For keys and for values: whether a note about a foreign format has been added.
     has_foreign_format: [bool; 2],
     notes: Notes,
 }
@@ -119,9 +119,9 @@ fn outline(record: &dyn Parts, is_key: bool, usual: Option<Format>) -> Option<Fo
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Preview {
-    /// Their number.
+    /// The number of records.
     pub records: usize,
-    /// The first ones.
+    /// The first few records.
     pub first: Vec<RecordSummary>,
     /// See [`Destination::notes`].
     pub notes: Vec<String>,
@@ -138,6 +138,7 @@ impl<'a> Destination<'a> {
         let partitioning = evidence.partitioning();
         let Evidence { exists, sample, configs, notes, .. } = evidence;
         let limits = Limits::new(&configs, time::now_ms(), options.is_compressed);
+
         let mut decoder = Decoder::new(session, topic, Default::default());
         decoder.learn(&sample);
         let formats = options.choices.each_ref().map(|choice| choice.format);
@@ -146,6 +147,7 @@ impl<'a> Destination<'a> {
             true => registry::record_subject(session, topic).await,
             false => None,
         };
+
         Ok(Self {
             session,
             topic: topic.into(),
@@ -190,12 +192,12 @@ impl<'a> Destination<'a> {
         Ok(created)
     }
 
-    /// Adds a warning to [`Self::notes`], unless they have it.
+    /// Adds a warning to [`Self::notes`], unless it is there already.
     pub fn note(&mut self, text: impl AsRef<str>) {
         self.notes.add(text);
     }
 
-    /// Forgets the records so far, which will be admitted again.
+    /// Resets the count of admitted bytes, before the same records are admitted again.
     pub(super) fn restart_count(&mut self) {
         self.admitted_bytes = 0;
     }
@@ -205,7 +207,8 @@ impl<'a> Destination<'a> {
         self.notes.all()
     }
 
-    /// Returns the encoder that the options choose, or else that for what a text was printed from.
+    /// Returns the encoder that the options choose, or else the encoder for the format that the text was `printed`
+    /// from.
     pub(super) fn encoder(&mut self, is_key: bool, printed: Printed) -> Result<&Encoder> {
         let (format, id) = (printed.format, (is_key, printed));
         if !self.encoders.contains_key(&id) {
@@ -320,11 +323,18 @@ impl<'a> Destination<'a> {
         {
             self.conventions.check_key(key, &mut self.notes);
         }
+
         record.headers.extend(self.options.headers.iter().cloned());
         record.timestamp = record.timestamp.filter(|_| self.options.timestamps != Some(Timestamps::Now));
+
+        // The partition is the chosen one, else the chosen hash's, else the record's own. Otherwise a key goes where
+        // the topic would have it.
         let (count, topic) = (self.partitioning.count, self.topic.clone());
-        let hashed =
-            self.options.partitioner.zip(record.key.as_ref()).map(|(one, key)| one.partition(key, count));
+        let hashed = self
+            .options
+            .partitioner
+            .zip(record.key.as_ref())
+            .map(|(partitioner, key)| partitioner.partition(key, count));
         let partition = match (
             self.options.partition.or(hashed).or(record.partition.map(|index| index.0)),
             &record.key,
@@ -340,6 +350,7 @@ impl<'a> Destination<'a> {
         };
         record.partition = partition.map(Into::into);
         self.limits.check(&record)?;
+
         if let Some((key, index)) =
             record.key.as_ref().zip(partition).filter(|_| self.options.deleted_key.is_some())
             && !self.partitioning.seen_in(key).contains(&index)
@@ -348,6 +359,7 @@ impl<'a> Destination<'a> {
                 "No record with this key was found in {topic}-{index}, so the tombstone may delete nothing."
             ));
         }
+
         if self.limits.expires_within(&record, 0) {
             self.note("Some records are older than retention.ms, and will be deleted. Raise it, or import them with --timestamps now.");
         } else if self.limits.expires_within(&record, 3_600_000) {
@@ -376,7 +388,7 @@ impl<'a> Destination<'a> {
         partition
     }
 
-    /// Notes a source whose keys or values have none of this one's formats and types.
+    /// Adds a note if the keys or values of `source` have none of this topic's formats and types.
     pub(super) fn check_source(&mut self, source: &mut Self) {
         for is_key in [true, false] {
             let (own, other) = (self.types(is_key), source.types(is_key));
@@ -390,14 +402,15 @@ impl<'a> Destination<'a> {
 
     /// The formats and types of the sample, or else of the topic's subject.
     fn types(&mut self, is_key: bool) -> BTreeSet<String> {
-        // A key's schema id is part of its identity.
+        // A key's schema id is part of the key's bytes, so for keys the exact schema counts, and for values only the
+        // type.
         let title = |typed: &registry::Typed| if is_key { typed.title() } else { typed.type_title() };
         let decoded =
             self.sample.with(is_key).filter_map(|(record, _)| self.decoder.decode_start(record, is_key, 0));
-        let mut found = BTreeSet::from_iter(decoded.map(|one| match &one.schema {
+        let mut found = BTreeSet::from_iter(decoded.map(|part| match &part.schema {
             Some(typed) => title(typed),
-            None if one.format == Format::Json => Format::Text.name().to_owned(),
-            None => one.decoder.to_owned(),
+            None if part.format == Format::Json => Format::Text.name().to_owned(),
+            None => part.decoder.to_owned(),
         }));
         if found.is_empty()
             && let Ok(encoder) = self.encoder(is_key, Printed::default())
@@ -417,7 +430,7 @@ impl<'a> Destination<'a> {
         }
     }
 
-    /// A tombstone has an effect only where its key is.
+    /// Returns the partition for a tombstone, which has an effect only in a partition that has its key.
     fn tombstone_partition(&mut self, key: &[u8]) -> i32 {
         if self.partitioning.seen_in(key).len() > 1 {
             self.note("A key is in several partitions, and its tombstone goes to that of its newest record. Write one to each other --partition that `consume --key KEY -o json` shows.");
@@ -433,6 +446,8 @@ impl<'a> Destination<'a> {
         let is_decided = self.options.partition.is_some()
             || self.options.partitioner.is_some()
             || self.options.key.is_some();
+
+        // A copy keeps its partition unless this topic's own keys, or its number of partitions, contradict that.
         let partition = match &record.key {
             None => before.map(|index| index.rem_euclid(own.count as i32)),
             Some(_) if is_decided => None,
@@ -444,6 +459,7 @@ impl<'a> Destination<'a> {
             Some(key) if own.has_keys() => Some(own.find(key)),
             Some(key) => Some(source.partitioner.unwrap_or(Partitioner::Murmur2).partition(key, own.count)),
         };
+
         if record.key.is_some() && before.is_some() && partition != before && !is_decided {
             self.note("The topic is partitioned differently from the source, so the records are partitioned by key.");
         }
@@ -453,6 +469,7 @@ impl<'a> Destination<'a> {
 
     /// Notes a copy whose key or value has another format than those of the topic.
     pub fn check_outline(&mut self, record: &Record) {
+        // Once: a topic without records counts as using the registry if it has a subject.
         if !std::mem::replace(&mut self.knows_subjects, true) {
             for (index, is_key) in [true, false].into_iter().enumerate() {
                 if self.outlines[index].is_empty()
@@ -465,6 +482,7 @@ impl<'a> Destination<'a> {
                 }
             }
         }
+
         for (index, is_key) in [true, false].into_iter().enumerate() {
             let usual = &self.outlines[index];
             if let Some((own, other)) = outline(record, is_key, self.decoder.usual(is_key)).zip(usual.first())
@@ -487,13 +505,16 @@ impl<'a> Destination<'a> {
     /// Describes how keys and values would be encoded and partitioned, and proposes a schema for plain JSON.
     pub fn describe(&mut self) -> Json {
         let session = self.session;
-        let describe = |one: &Encoding| {
-            one.schema().map_or_else(|| json!({"title": one.title()}), |typed| typed.describe(session))
+        let describe = |encoding: &Encoding| {
+            encoding
+                .schema()
+                .map_or_else(|| json!({"title": encoding.title()}), |typed| typed.describe(session))
         };
         let [key, value] = [true, false].map(|is_key| match self.encoder(is_key, Printed::default()) {
             Ok(encoder) => describe(&encoder.candidates[0]),
             Err(error) => json!({"title": "unclear", "error": error.message}),
         });
+
         json!({
             "key": key,
             "value": value,

@@ -22,7 +22,7 @@ use crate::{Error, Result, Service, Session};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ProtoFile {
-    /// Its text.
+    /// The text of the `.proto` file.
     pub text: String,
     /// The names and texts of the files that it imports, dependencies first.
     pub imports: Vec<(String, String)>,
@@ -55,6 +55,7 @@ impl Choice {
             || self.proto.is_some()
     }
 
+    /// Whether the user has left the encoding open, so that it is inferred from the topic.
     pub(super) fn is_open(&self) -> bool {
         self.format == Format::Auto && !self.needs_schema()
     }
@@ -65,7 +66,7 @@ impl Choice {
 pub(super) struct Printed {
     pub(super) format: Format,
     pub(super) schema_id: Option<i32>,
-    /// The name of its record or message.
+    /// The name of the Avro record or Protobuf message.
     pub(super) type_name: Option<String>,
 }
 
@@ -125,7 +126,7 @@ pub(super) struct Encoder {
     is_key: bool,
     is_avro_json: bool,
     is_format_chosen: bool,
-    /// Not empty. The most likely comes first.
+    /// The encodings to try, the most likely first. The list is never empty.
     pub(super) candidates: Vec<Encoding>,
     /// The keys of the sample.
     existing: BTreeSet<Encoded>,
@@ -133,7 +134,7 @@ pub(super) struct Encoder {
     irregular: HashMap<String, Encoded>,
     /// For the keys of a windowed table.
     windows: Option<WindowEncoder>,
-    /// The length of all binary keys.
+    /// The length of the sample's binary keys, if all have the same.
     width: Option<usize>,
     /// Whether what is shown as integers may be floats or doubles.
     may_be_floats: bool,
@@ -144,7 +145,7 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    /// `decoder` has learned from `sample`.
+    /// Chooses the encodings for the keys or the values of a topic. `decoder` must have learned from `sample`.
     pub(super) fn new(
         session: &Session,
         topic: &str,
@@ -160,6 +161,7 @@ impl Encoder {
         if is_key {
             encoder.existing = sample.records.iter().filter_map(|record| Encoded::of(record, true)).collect();
         }
+
         encoder.candidates = match choice.format {
             Format::Auto | Format::Registry => encoder.infer(session, topic, choice, sample, decoder)?,
             format if choice.needs_schema() => {
@@ -178,6 +180,7 @@ impl Encoder {
             }
             format => vec![Encoding::Plain(format)],
         };
+
         if choice.is_open()
             && let Some(usual) = decoder.usual(is_key)
         {
@@ -192,6 +195,8 @@ impl Encoder {
         Ok(encoder)
     }
 
+    /// Infers the candidate encodings from the sample and the registry: schemas if the topic has any, and otherwise
+    /// plain formats.
     fn infer(
         &mut self,
         session: &Session,
@@ -214,7 +219,7 @@ impl Encoder {
                 (_, Some(typed)) => {
                     if choice.schema_id.is_none()
                         && choice.subject.is_none()
-                        && typed.encode(&decoded.text).is_ok_and(|again| again != own)
+                        && typed.encode(&decoded.text).is_ok_and(|encoded| encoded != own)
                     {
                         self.irregular.insert(decoded.text.into_owned(), own);
                     }
@@ -230,11 +235,13 @@ impl Encoder {
                 _ => *plain_counts.entry(decoded.format).or_default() += 1,
             }
         }
+
         let plain_count = plain_counts.values().sum::<usize>();
         let is_mostly_plain = plain_count > schema_count;
         let is_mostly_json = 2 * plain_counts.get(&Format::Json).unwrap_or(&0) > plain_count + schema_count;
         let plain = by_frequency(plain_counts);
         let mut types = registry::writable_types(session, topic, is_key, choice, seen)?;
+
         // A JSON Schema also describes plain JSON, whose readers would fail at a schema id.
         if choice.is_open()
             && is_mostly_json
@@ -243,7 +250,9 @@ impl Encoder {
         {
             return Ok(vec![Encoding::Schema(typed)]);
         }
-        // A few values without a schema are mistakes. Such keys still have to be addressed.
+
+        // A few values without a schema are probably mistakes, and need no warning. Keys without one do, because a
+        // user may have to write such a key again.
         if let Some((typed, format)) = types.first().zip(plain.first())
             && choice.is_open()
             && (is_mostly_plain || is_key)
@@ -258,6 +267,7 @@ impl Encoder {
                 "{topic} has the {part} schema {title}, but also {part}s that are {name}. New ones are written {used} the schema; --{part}-format decides."
             ));
         }
+
         if !types.is_empty() {
             return Ok(types.into_iter().map(Encoding::Schema).collect());
         }
@@ -277,6 +287,7 @@ impl Encoder {
                 "Some {part}s of {topic} have a schema id, but new ones are written without a schema. --registry-url names their registry. {error}"
             ));
         }
+
         self.fallback = Some(Format::Text);
         if plain.is_empty() {
             return Ok(vec![Encoding::Plain(Format::Text)]);
@@ -286,11 +297,11 @@ impl Encoder {
 
     /// Leaves only the type that a text was printed from, which need not be in the sample.
     pub(super) fn narrow(&mut self, session: &Session, topic: &str, printed: &Printed) -> Result<()> {
-        let has_name = |one: &Encoding| {
-            printed.type_name.is_none() || one.schema().and_then(Typed::name) == printed.type_name
+        let has_name = |candidate: &Encoding| {
+            printed.type_name.is_none() || candidate.schema().and_then(Typed::name) == printed.type_name
         };
-        let has_id = |one: &&Encoding| {
-            printed.schema_id.is_some() && one.schema().and_then(Typed::number) == printed.schema_id
+        let has_id = |candidate: &&Encoding| {
+            printed.schema_id.is_some() && candidate.schema().and_then(Typed::number) == printed.schema_id
         };
         self.candidates.retain(has_name);
         let same = self.candidates.iter().find(has_id).cloned();
@@ -308,7 +319,7 @@ impl Encoder {
         }
     }
 
-    /// What the flags for its schema start with.
+    /// The prefix of the flags that choose this encoder's schema.
     fn prefix(&self) -> &'static str {
         if self.is_key { "--key-" } else { "--" }
     }
@@ -334,6 +345,7 @@ impl Encoder {
                 "Some {part}s of the topic have bytes that their text does not show. An export copies them exactly."
             ));
         }
+
         let Ok(text) = std::str::from_utf8(input) else {
             let usual = &self.candidates[0];
             if self.fallback != Some(Format::Text) && *usual != Encoding::Plain(Format::Text) {
@@ -375,9 +387,10 @@ impl Encoder {
             ));
             return Ok(Encoded { data, header: None });
         }
+
         let reasons: Vec<_> =
             errors.iter().take(3).map(|(encoding, error)| format!("{}: {error}", encoding.title())).collect();
-        let remedy = if self.candidates.iter().any(|one| one.encode(text, true).is_ok()) {
+        let remedy = if self.candidates.iter().any(|candidate| candidate.encode(text, true).is_ok()) {
             "If it is in Avro's own JSON encoding, add --avro-json".to_owned()
         } else {
             format!("--{part}-format chooses another encoding")
@@ -385,6 +398,7 @@ impl Encoder {
         Err(Error::invalid(format!("The {part} does not fit {}. {remedy}.", reasons.join("; nor "))))
     }
 
+    /// Encodes a text with the best candidate that fits it, and adds a note if another would give different bytes.
     fn choose(&self, text: &str, notes: &mut Notes) -> Result<Encoded> {
         let (mut fitting, mut errors) = (Vec::new(), Vec::new());
         for candidate in &self.candidates {
@@ -394,6 +408,7 @@ impl Encoder {
                 Err(error) => errors.push((candidate, error)),
             }
         }
+
         let mut prefer = |test: &dyn Fn(&Encoding, &Encoded) -> bool| {
             if fitting.len() > 1 && fitting.iter().any(|(encoding, encoded)| test(encoding, encoded)) {
                 fitting.retain(|(encoding, encoded)| test(encoding, encoded));
@@ -402,6 +417,7 @@ impl Encoder {
         prefer(&|encoding, _| encoding.schema().is_none_or(|typed| typed.prints_as(text)));
 
         prefer(&|_, encoded| self.existing.contains(encoded));
+
         let (part, prefix) = (part_name(self.is_key), self.prefix());
         let Some(((first, encoded), others)) = fitting.split_first() else {
             return self.fall_back(text, &errors, notes);
@@ -412,7 +428,8 @@ impl Encoder {
                 "A {part} is read as plain JSON, with bytes in Base64 and decimals as numbers. For Avro's own JSON encoding, add --avro-json."
             ));
         }
-        // Versions of a value's type are equivalent.
+
+        // Another version of a value's type is no real alternative, so it causes no note.
         let is_version = |other: &Encoding| {
             !self.is_key && first.schema().zip(other.schema()).is_some_and(|(a, b)| a.name() == b.name())
         };

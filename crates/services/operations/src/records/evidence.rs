@@ -23,7 +23,7 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    /// Changes nothing in the cluster.
+    /// Reads the topic's layout, configs and newest records. This changes nothing in the cluster.
     pub(super) async fn gather(session: &Session, topic: &str, options: &WriteOptions) -> Result<Self> {
         let admin = session.admin().await?;
         match offset_snapshot::layout_of(admin, topic).await {
@@ -62,7 +62,9 @@ impl Evidence {
         });
         let mut found =
             Self { exists: true, partition_count: layout.partitions.len(), sample, configs, notes };
-        // The hash does not show where an older key is after partitions were added.
+
+        // A key may need a search of the older records: to be deleted, or because partitions were added, after which
+        // its hash no longer shows where it is.
         let unplaced_key = options.key.as_ref().filter(|_| {
             options.partition.is_none() && options.partitioner.is_none() && found.partitioning().has_grown
         });
@@ -77,11 +79,13 @@ impl Evidence {
 
     /// Describes the topic that the broker would create, or returns `None` if it creates none.
     async fn of_missing(admin: &Admin, options: &WriteOptions) -> Option<Self> {
-        // A user who may not read these gets the check after the topic has been created.
+        // If the user may not read the broker's configs, the records are checked only after the topic has been
+        // created.
         let defaults = broker_configs(admin).await.unwrap_or_default();
         if configs::value(&defaults, "auto.create.topics.enable") == Some("false") {
             return None;
         }
+
         let needed = options.partition.and_then(|index| usize::try_from(index).ok()).unwrap_or(0) + 1;
         let partition_count = configs::value(&defaults, "num.partitions").and_then(|text| text.parse().ok());
         let as_topic_config = |entry: ConfigEntry| {

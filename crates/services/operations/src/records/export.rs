@@ -21,7 +21,7 @@ impl Export {
         Self { schemas: Exporter::new(session), warning: None }
     }
 
-    /// Returns a record's line, without its end.
+    /// Returns a record's line, without a line break.
     ///
     /// # Errors
     /// The registry has become unavailable.

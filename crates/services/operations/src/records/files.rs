@@ -77,7 +77,7 @@ impl FromStr for FileType {
 pub struct Options {
     /// The file's name, whose extension gives its type.
     pub name: String,
-    /// Its type, whatever its name.
+    /// The file's type, which overrides the extension.
     pub file_type: Option<FileType>,
     /// The sheet of a workbook that has several.
     pub sheet: Option<String>,
@@ -107,9 +107,9 @@ impl Options {
 /// The texts of a file's records.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Contents {
-    /// With the number of their line, row or array item.
+    /// The text of each record, with the number of its line, row or array item.
     values: Vec<(usize, String)>,
-    /// What that number counts.
+    /// What those numbers count: `line`, `row` or `value`.
     unit: &'static str,
     /// What the user should know about how the file was read.
     notes: Vec<String>,
@@ -130,6 +130,7 @@ pub fn records(destination: &mut Destination<'_>, bytes: &[u8], mut options: Opt
     if options.file_type == Some(FileType::Binary) || is_one_document(bytes, &options) {
         return Ok(vec![whole_file(destination, bytes, &options).map_err(|error| error.at(&options.name))?]);
     }
+
     let lines = || bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     // The binary data in a dump of kcat has no text encoding.
     let is_binary_dump = options.encoding.is_none()
@@ -143,9 +144,12 @@ pub fn records(destination: &mut Destination<'_>, bytes: &[u8], mut options: Opt
         options.column_types.add_schema(destination);
         let Contents { values, unit, notes } =
             read(bytes, &options).map_err(|error| error.at(&options.name))?;
-        notes.iter().for_each(|note| destination.note(note));
+        for note in &notes {
+            destination.note(note);
+        }
         (values.into_iter().map(|(number, text)| (number, text.into_bytes())).collect(), unit)
     };
+
     let mut form = match items.first() {
         Some((_, first)) if options.file_type != Some(FileType::Text) => {
             Form::of(first, options.key_field.is_some(), destination)
@@ -167,6 +171,7 @@ fn is_one_document(bytes: &[u8], options: &Options) -> bool {
     {
         return false;
     }
+
     let text = base::text::decode_lossy(bytes);
     let has_control_codes = std::str::from_utf8(bytes).is_err() && text.contains(|letter| letter < '\x07');
     let name = options.name.to_lowercase();
@@ -204,6 +209,7 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
     {
         return Err(Error::invalid("--separator applies only to CSV"));
     }
+
     if spreadsheets::workbook::is_workbook(bytes) {
         let rows = spreadsheets::workbook::rows(bytes, options.sheet.as_deref()).map_err(|cause| {
             // Any ZIP file begins like a workbook.
@@ -216,6 +222,7 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
         })?;
         return table::objects(rows, "row", false, options);
     }
+
     if bytes.starts_with(GZIP_MAGIC) {
         return Err(Error::invalid(
             "the file is compressed with gzip; unpack it first, or send it as one record with --file-type binary",
@@ -227,6 +234,7 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
             "the file is neither text nor an Excel workbook; --file-type binary sends it as one record, and --encoding utf-16le reads UTF-16 without a byte-order mark",
         ));
     }
+
     let mut notes = Vec::new();
     if options.sheet.is_some() {
         notes.push("The file is not a workbook, so --sheet has no effect.".to_owned());
@@ -236,6 +244,7 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
     if !matches!(file_type, FileType::Csv | FileType::Excel) {
         options.column_types.check_names(&[])?;
     }
+
     let mut contents = match file_type {
         FileType::Excel if text.trim_start().starts_with('<') => {
             Err(Error::invalid("the file is HTML or XML, not a workbook; save it as .xlsx or .csv"))
@@ -254,6 +263,7 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
             Ok(Contents { values: values.collect(), unit: "line", notes: Vec::new() })
         }
     }?;
+
     contents.notes.extend(notes);
     if contents.values.is_empty() { Err(Error::invalid("the file has no records")) } else { Ok(contents) }
 }
@@ -310,7 +320,7 @@ fn json(text: &str, may_be_array: bool) -> Result<Contents> {
     {
         values = items;
     }
-    // The spaces in a line may be those of an existing record.
+    // A value on one line is not compacted, because its spaces may be those of an exported record.
     let text_of =
         |value: &str| if is_array || value.contains('\n') { compact(value) } else { value.to_owned() };
     Ok(Contents {

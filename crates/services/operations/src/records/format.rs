@@ -15,7 +15,7 @@ use crate::{Error, Result};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Format {
-    /// That of the topic's records.
+    /// Inferred from the topic's records.
     #[default]
     Auto,
     /// UTF-8.
@@ -81,7 +81,7 @@ impl Format {
         [Self::Int16, Self::Int32, Self::Int64].into_iter().find(|format| format.width() == Some(width))
     }
 
-    /// The bytes of a number.
+    /// The number of bytes, if the format is a number of fixed width.
     pub(super) fn width(self) -> Option<usize> {
         match self {
             Self::Int16 => Some(2),
@@ -164,7 +164,7 @@ pub(super) fn is_printable(bytes: &[u8]) -> bool {
     !bytes.iter().enumerate().any(is_binary) && std::str::from_utf8(bytes).is_ok()
 }
 
-/// Whether the bytes are a float or double of an everyday size. Few integers are.
+/// Whether the bytes are a float or double of an everyday size. The bytes of an integer rarely are.
 pub(super) fn looks_like_float(bytes: &[u8]) -> bool {
     let number = bytes
         .try_into()

@@ -54,7 +54,7 @@ impl Frame {
         let data = record.part(is_key)?;
         let header = record.last_header(header_name(is_key));
         let frame = schema_id::Frame::parse(data, header.as_deref()).ok()?;
-        // The format is a guess here, and such a start is more likely that of a small integer.
+        // An id of 0 or less is more likely the start of a small integer than a schema id.
         if matches!(frame.id, SchemaId::Number(..=0)) {
             return None;
         }

@@ -17,12 +17,14 @@ use super::{Decoder, Query, scan};
 use crate::position::Logs;
 use crate::{Error, ErrorKind, Position, Result, Session, groups, offset_snapshot};
 
-/// A slow caller must handle this many within `max.poll.interval.ms`, and a crash repeats no more.
+/// The most records of one poll. A slow caller must handle them within `max.poll.interval.ms`, and a crash repeats no
+/// more than these.
 const POLL_RECORDS_MAX: usize = 500;
-/// Just over the default of `group.consumer.assignment.interval.ms`.
+/// When a member without an assignment sends an extra heartbeat: just after the default
+/// `group.consumer.assignment.interval.ms`.
 const EARLY_HEARTBEAT_DELAY: Duration = Duration::from_millis(1100);
 const DESCRIBE_INTERVAL: Duration = Duration::from_millis(500);
-/// Longer than it takes the coordinator to remove a member that has crashed.
+/// How long reading may make no progress. This is longer than the coordinator takes to remove a crashed member.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(90);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -57,9 +59,11 @@ impl GroupReader {
             let query = Query { topic: name.clone(), ..query.clone() };
             decoders.insert(name.clone(), scan::decoder(session, &query, &topic).await?);
         }
+
         let existing = offset_snapshot::groups(admin, Some(group)).await?.pop();
         let mut consumer = connect(session, group, existing.as_ref(), query).await?;
-        // Before the last stable offsets, so that new records do not count as held back.
+
+        // The high watermarks are read before the last stable offsets, so that new records do not count as held back.
         let latest: Vec<_> =
             partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
         let high_watermarks = admin.list_offsets(&latest).await?;
@@ -69,6 +73,7 @@ impl GroupReader {
             .iter()
             .map(|partition| (partition.clone(), log_starts[partition].0..log_ends[partition].0))
             .collect();
+
         let mut warnings = Vec::new();
         if let Some(deleted) = existing.and_then(|group| deleted_unread(&group, &logs)) {
             if query.start == Position::End {
@@ -82,6 +87,7 @@ impl GroupReader {
             .into_iter()
             .filter_map(|(partition, high)| Some((high.ok()?.offset.0 - logs[&partition].end).max(0)));
         warnings.extend(scan::held_back_warning(held_back.sum()).filter(|_| !query.follow));
+
         let mut ends = None;
         if !query.follow {
             ends = Some(query.end.unwrap_or(Position::End).resolve_end(admin, &logs).await?);
@@ -115,6 +121,7 @@ impl GroupReader {
             );
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
+
         self.heartbeat_early()?;
         let mut records = Vec::new();
         let mut first_withheld = BTreeMap::new();
@@ -126,6 +133,8 @@ impl GroupReader {
                 first_withheld.entry(partition).or_insert(record.offset);
             }
         }
+
+        // Rewind to the records that were not returned, so that no commit covers them.
         for (partition, offset) in first_withheld {
             self.consumer.seek(&partition, offset)?;
             if offset.0 >= self.end_of(&partition) {
@@ -179,8 +188,8 @@ impl GroupReader {
         std::mem::take(&mut self.warnings)
     }
 
-    /// A member that joins just after an assignment would get its own only with the next heartbeat, after five seconds.
-    /// Subscribing again sends one at once.
+    /// Sends an early heartbeat by subscribing again. A member that joins just after an assignment would otherwise get
+    /// its partitions only with the next heartbeat, after five seconds.
     fn heartbeat_early(&mut self) -> Result<()> {
         let is_due = self.early_heartbeat_at.take_if(|at| *at <= Instant::now()).is_some();
         if is_due && self.consumer.assignment().is_empty() {
@@ -207,6 +216,7 @@ impl GroupReader {
         if !assignment.iter().all(is_read) {
             return Ok(false);
         }
+
         let elsewhere = ends.keys().filter(|partition| assignment.binary_search(partition).is_err()).count();
         if elsewhere == 0 {
             return Ok(true);
@@ -242,7 +252,8 @@ async fn connect(
     options.max_poll_records = POLL_RECORDS_MAX;
     options.group.group_id = Some(group.to_owned());
     options.group.enable_auto_commit = false;
-    // A member with the consumer protocol would convert the running group to it.
+    // A running classic group is joined with the classic protocol, because a member with the consumer protocol would
+    // convert the group.
     if existing
         .is_some_and(|group| group.listing.group_type == Some(GroupType::Classic) && !groups::is_empty(group))
     {
@@ -251,7 +262,8 @@ async fn connect(
     Ok(options.build().await?)
 }
 
-/// Whether the group is stable, and this is the consumer's whole assignment. During a rebalance it arrives in steps.
+/// Whether the group is stable, and `assignment` is the consumer's whole assignment. During a rebalance, partitions
+/// are assigned in steps.
 async fn is_final(consumer: &Consumer, group: &str, assignment: &[TopicPartition]) -> Result<bool> {
     let Some(membership) = consumer.group_metadata() else { return Ok(false) };
     let admin = Admin::of(consumer.cluster().clone());

@@ -13,7 +13,7 @@ use super::{Decoder, Query};
 /// A match that ends within this many bytes is shown with all that precedes it.
 const VISIBLE_BYTES: usize = 56;
 const BEFORE_BYTES: usize = 24;
-/// The limit of the match, and of what follows it.
+/// The most bytes that are shown of the match, and of the text after it.
 const PART_BYTES: usize = 300;
 
 /// A match with the text around it.
@@ -22,7 +22,7 @@ const PART_BYTES: usize = 300;
 pub struct Excerpt {
     /// `key`, `value` or `header`.
     pub part: &'static str,
-    /// What precedes the match. It starts with an ellipsis if it was cut.
+    /// The text before the match, beginning with an ellipsis if it was cut.
     pub before: String,
     /// The text that was searched for, or a field of the condition.
     pub matched: String,
@@ -50,7 +50,7 @@ pub struct Highlighter {
 }
 
 impl Highlighter {
-    /// An invalid query highlights nothing. Its scan reports the error.
+    /// Creates a highlighter. An invalid query highlights nothing, and its scan reports the error.
     pub fn new(query: &Query) -> Self {
         let text = query.text.as_deref().filter(|text| !text.is_empty());
         Self {
@@ -67,6 +67,7 @@ impl Highlighter {
             let start = field.as_ptr().addr() - value.as_ptr().addr();
             return Some(Excerpt::new("value", &value, start..start + field.len()));
         }
+
         let search = self.text.as_ref()?;
         let find =
             |part: &'static str, text: &str| search.find(text).map(|found| Excerpt::new(part, text, found));
@@ -77,6 +78,7 @@ impl Highlighter {
                 return Some(excerpt);
             }
         }
+
         record.headers.iter().find_map(|header| {
             let value = header_value(&header).map(|(_, text)| text).unwrap_or_default();
             find("header", &format!("{}: {value}", String::from_utf8_lossy(&header.key)))

@@ -16,9 +16,9 @@ static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
 
 #[derive(Default)]
 pub(super) struct JsonConventions {
-    /// The text of each key.
+    /// The text of each JSON key of the sample, by its parsed value.
     keys: HashMap<Json, String>,
-    /// For each set of member names, a key of each layout.
+    /// For each signature of member names, an example key of each layout. See [`layout`].
     layouts: HashMap<Vec<u8>, BTreeMap<String, String>>,
     are_values_wrapped: bool,
 }
@@ -30,7 +30,8 @@ fn parse_key(bytes: &[u8]) -> Option<(Json, &str)> {
     Some((serde_json::from_str(text).ok()?, text))
 }
 
-/// Returns JSON without its scalars, and a signature of that which ignores order and spaces.
+/// Returns the layout of JSON, which is its text without the scalars, and a signature of the layout that ignores order
+/// and spaces.
 fn layout(json: &str) -> (String, Vec<u8>) {
     let layout = TOKEN.replace_all(json, "$1").into_owned();
     let mut signature = Vec::from_iter(layout.bytes().filter(|byte| !byte.is_ascii_whitespace()));
@@ -59,9 +60,11 @@ impl JsonConventions {
 
     /// Notes the first new key that the topic's producers would write with other spaces, escapes or order of members.
     pub(super) fn check_key(&mut self, bytes: &[u8], notes: &mut Notes) {
-        let Some((key, text)) = (!self.keys.is_empty()).then_some(bytes).and_then(parse_key) else {
+        if self.keys.is_empty() {
             return;
-        };
+        }
+        let Some((key, text)) = parse_key(bytes) else { return };
+
         let (layout, signature) = layout(text);
         let similar = self.layouts.get(&signature).filter(|known| !known.contains_key(&layout));
         let example = self.keys.get(&key).or_else(|| similar?.values().next());

@@ -1,6 +1,7 @@
 //! Proposes a JSON Schema for a topic of plain JSON.
 //!
-//! Invariant: every object of the sample is valid under it. It allows further fields, and fractions in place of integers.
+//! Invariant: every object of the sample is valid under the proposal. The proposal allows further fields, and
+//! fractions in place of integers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,8 @@ pub(super) fn of(sample: &Sample) -> Option<Json> {
     (2 * objects.len() > sample.with(false).count()).then(|| schema(&Vec::from_iter(&objects)))
 }
 
-/// The parser limits the depth of the values.
+/// Returns a schema that all these values fit. The recursion is bounded, because the JSON parser limits the depth of
+/// values.
 fn schema(values: &[&Json]) -> Json {
     let types = Vec::from_iter(values.iter().copied().map(type_name).collect::<BTreeSet<_>>());
     let mut schema = match types[..] {
@@ -27,10 +29,12 @@ fn schema(values: &[&Json]) -> Json {
         [only] => json!({"type": only}),
         _ => json!({"type": types}),
     };
+
     let items: Vec<_> = values.iter().filter_map(|value| value.as_array()).flatten().collect();
     if !items.is_empty() {
         schema["items"] = self::schema(&items);
     }
+
     let objects: Vec<_> = values.iter().filter_map(|value| value.as_object()).collect();
     let mut fields = BTreeMap::<&str, Vec<&Json>>::new();
     for (name, value) in objects.iter().copied().flatten() {

@@ -9,13 +9,14 @@ use cluster_access::reader::{Reader, Span};
 
 use crate::{Error, Result};
 
-/// So many take about 50 MiB.
+/// The most keys that are tracked. This many take about 50 MiB.
 const KEYS_MAX: usize = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct LatestOffsets {
     hashers: [RandomState; 2],
-    /// By the hashes of the partition and the key. A key whose last record is a tombstone has no entry.
+    /// The latest offset of each key, by two hashes of its partition and bytes. A key whose last record is a tombstone
+    /// has no entry.
     offsets: HashMap<[u64; 2], i64>,
 }
 

@@ -5,15 +5,16 @@ use client::admin::ConfigEntry;
 
 use crate::{Error, Result, time};
 
-/// The fewest bytes of a batch with one empty record, and those that a header adds.
+/// The fewest bytes of a batch with one empty record.
 const BATCH_OVERHEAD: usize = 68;
+/// The fewest bytes that a header adds, apart from its name and value.
 const HEADER_OVERHEAD: usize = 2;
 
 #[derive(Default)]
 pub(super) struct Limits {
     record_bytes: Option<i64>,
     needs_keys: bool,
-    /// The timestamps that the broker accepts.
+    /// The earliest and the latest timestamp that the broker accepts.
     accepted: (Option<i64>, Option<i64>),
     /// The oldest timestamp that retention keeps.
     kept_from: Option<i64>,
@@ -34,7 +35,7 @@ impl Limits {
         let span = |name| number(name).filter(|_| text("message.timestamp.type") != "LogAppendTime");
         let deletes = text("cleanup.policy").contains("delete");
         Self {
-            // The limit applies after compression.
+            // The broker applies this limit after compression, so it cannot be checked here for compressed records.
             record_bytes: number("max.message.bytes").filter(|_| !is_compressed),
             needs_keys: text("cleanup.policy").contains("compact"),
             accepted: (

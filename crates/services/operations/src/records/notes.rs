@@ -1,6 +1,6 @@
 //! The warnings of a write.
 
-/// Sentences for the user, each once. They quote no record, so a long stream cannot make them grow.
+/// Sentences for the user, without duplicates. Notes quote no new record, so a long stream cannot make the list grow.
 #[derive(Default)]
 pub(super) struct Notes(Vec<String>);
 

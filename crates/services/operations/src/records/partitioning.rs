@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::{Error, Result};
 
-/// A hash is evident if the keys would agree with it by chance in fewer than one of this many topics.
+/// A hash counts as evident if the keys would agree with it by chance in fewer than one in this many topics.
 const ODDS: f64 = 100.0;
 const KEYS_MAX: usize = 2000;
 
@@ -52,29 +52,31 @@ impl FromStr for Partitioner {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let found = Self::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(text));
+        let found = Self::ALL.into_iter().find(|partitioner| partitioner.name().eq_ignore_ascii_case(text));
         found.ok_or_else(|| Error::invalid(format!("'{text}' is not one of murmur2, crc32 and fnv1a.")))
     }
 }
 
+/// What a topic's existing keys show about how it is partitioned.
 pub(super) struct Partitioning {
     pub(super) count: usize,
     /// The partitions of each key, that of its newest record first.
     known: HashMap<Bytes, Vec<i32>>,
     /// `None` unless the keys make one hash evident.
     pub(super) partitioner: Option<Partitioner>,
-    /// The hash of new keys: one that fits the others, or else murmur2.
+    /// The hash for new keys: one that fits the known keys, or else murmur2.
     likeliest: Partitioner,
     /// Whether some keys were placed when the topic had fewer partitions.
     pub(super) has_grown: bool,
-    /// The number of partitions that it had then.
+    /// The number of partitions that the topic had then.
     earlier_count: Option<usize>,
     /// Other hashes that the keys fit as well.
     rivals: Vec<Partitioner>,
 }
 
 impl Partitioning {
-    /// `keys` has the newest first.
+    /// Infers the partitioning of a topic with `count` partitions from its keys and their partitions, the newest
+    /// first.
     pub(super) fn infer<'a>(keys: impl Iterator<Item = (&'a Bytes, i32)>, count: usize) -> Self {
         let mut known = HashMap::<Bytes, Vec<i32>>::new();
         for (key, partition) in keys.take(KEYS_MAX) {
@@ -84,33 +86,40 @@ impl Partitioning {
                 partitions.push(partition);
             }
         }
-        let placed = Partitioner::ALL.map(|one| {
-            Vec::from_iter(known.iter().map(|(key, at)| (one.hash(key) as usize, at[0] as usize)))
+
+        let placed = Partitioner::ALL.map(|candidate| {
+            Vec::from_iter(
+                known.iter().map(|(key, partition)| (candidate.hash(key) as usize, partition[0] as usize)),
+            )
         });
-        // One key in ten may have been placed by hand.
-        let fits = |one: &Partitioner, earlier: usize| {
-            let mut strays = placed[*one as usize]
+        // A hash fits if each key is where it belongs now, or where it belonged with `earlier` partitions. One key in
+        // ten may have been placed by hand.
+        let fits = |candidate: &Partitioner, earlier: usize| {
+            let mut strays = placed[*candidate as usize]
                 .iter()
-                .filter(|(hash, at)| hash % count != *at && hash % earlier != *at);
+                .filter(|(hash, partition)| hash % count != *partition && hash % earlier != *partition);
             strays.nth(known.len() / 10).is_none()
         };
-        let is_evident = |one: &Partitioner, count: usize| {
-            *one == Partitioner::Murmur2 || (count as f64).powi(known.len() as i32) >= ODDS
+        let is_evident = |candidate: &Partitioner, count: usize| {
+            *candidate == Partitioner::Murmur2 || (count as f64).powi(known.len() as i32) >= ODDS
         };
-        let current = Partitioner::ALL.into_iter().find(|one| fits(one, count));
+
+        // If no hash fits the present number of partitions, the topic may have grown, so smaller numbers are tried.
+        let current = Partitioner::ALL.into_iter().find(|candidate| fits(candidate, count));
         let partitioner = match current {
-            Some(one) => Some(one).filter(|one| is_evident(one, count)),
-            None => Partitioner::ALL
-                .into_iter()
-                .find(|one| is_evident(one, 2) && (1..count).any(|earlier| fits(one, earlier))),
+            Some(candidate) => Some(candidate).filter(|candidate| is_evident(candidate, count)),
+            None => Partitioner::ALL.into_iter().find(|candidate| {
+                is_evident(candidate, 2) && (1..count).any(|earlier| fits(candidate, earlier))
+            }),
         };
         let earlier_count = partitioner
             .filter(|_| current.is_none())
-            .and_then(|one| (1..count).find(|earlier| fits(&one, *earlier)));
+            .and_then(|candidate| (1..count).find(|earlier| fits(&candidate, *earlier)));
+
         let likeliest = partitioner.or(current).unwrap_or(Partitioner::Murmur2);
         let rivals = Partitioner::ALL
             .into_iter()
-            .filter(|one| !known.is_empty() && *one != likeliest && fits(one, count))
+            .filter(|candidate| !known.is_empty() && *candidate != likeliest && fits(candidate, count))
             .collect();
         Self { count, known, partitioner, likeliest, earlier_count, rivals, has_grown: current.is_none() }
     }
@@ -133,7 +142,7 @@ impl Partitioning {
     /// Returns a warning if the partition that [`Self::find`] gives a key is a guess.
     pub(super) fn doubt(&self, key: &[u8]) -> Option<String> {
         let partition = self.find(key);
-        let has_rival = self.rivals.iter().any(|one| one.partition(key, self.count) != partition);
+        let has_rival = self.rivals.iter().any(|rival| rival.partition(key, self.count) != partition);
         if !self.seen_in(key).is_empty() || self.partitioner.is_some() && !has_rival {
             return None;
         }
@@ -157,9 +166,12 @@ mod tests {
     #[test]
     fn the_hash_is_found_also_after_partitions_were_added() {
         let keys: Vec<Bytes> = (0..60).map(|number| format!("key-{number}").into()).collect();
-        for (one, earlier) in Partitioner::ALL.into_iter().flat_map(|one| [(one, 3), (one, 7)]) {
-            let found = Partitioning::infer(keys.iter().map(|key| (key, one.partition(key, earlier))), 7);
-            assert_eq!((found.partitioner, found.has_grown), (Some(one), earlier < 7));
+        for (partitioner, earlier) in
+            Partitioner::ALL.into_iter().flat_map(|partitioner| [(partitioner, 3), (partitioner, 7)])
+        {
+            let found =
+                Partitioning::infer(keys.iter().map(|key| (key, partitioner.partition(key, earlier))), 7);
+            assert_eq!((found.partitioner, found.has_grown), (Some(partitioner), earlier < 7));
         }
         let by_hand = Partitioning::infer(keys.iter().zip((0..7).cycle()), 7);
         assert_eq!((by_hand.find(b"key-9"), by_hand.doubt(b"key-9")), (2, None));

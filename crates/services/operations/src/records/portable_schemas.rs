@@ -1,4 +1,5 @@
-//! The schemas in an export. A line names those of its record, and the first line that names one also defines it.
+//! The schemas in an export. Each line says whether its key and value have a schema, and the first line that uses a
+//! schema also defines it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use super::registry::{Typed, subjects};
 use super::{Decoder, Destination};
 use crate::{Error, ErrorKind, Result, Session};
 
-/// Stands for the topic in a subject.
+/// The placeholder for the topic's name in an exported subject.
 const TOPIC: &str = "{topic}";
 
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -45,7 +46,8 @@ fn check_version(registry: &RegistryClient, subject: &str, definition: &formats:
         Err(error) if error.kind == ErrorKind::NotFound => return Ok(()),
         latest => latest?,
     };
-    // A lookup fails if the references have other versions here.
+    // The texts are compared first, because a lookup fails if the schema's references have other versions in this
+    // registry.
     if latest.definition.schema == definition.schema
         || registry.resolve(subject, &SchemaChoice::Lookup(definition.clone())).is_ok()
     {
@@ -89,6 +91,7 @@ impl Exporter {
             line[field(is_key)] = true.into();
             return Ok(());
         }
+
         let registry = self.registry.clone()?;
         let used = typed.number().map(|id| registry.subjects_of(id)).transpose()?.unwrap_or_default();
         let strategy =
@@ -102,7 +105,7 @@ impl Exporter {
 
 #[derive(Default)]
 pub(super) struct Importer {
-    /// In the order of their ids, which is that of their versions.
+    /// The schemas by id and by whether they are for keys. The order of the ids is that of the versions.
     definitions: BTreeMap<(SchemaId, bool), Option<Definition>>,
     /// Whether the key and the value of each record have a schema.
     uses: Vec<[bool; 2]>,
@@ -116,12 +119,14 @@ impl Importer {
         {
             let given = &line[field(is_key)];
             if given.is_null() {
-                // Eight bytes are more likely a number.
+                // Data of eight bytes (a frame of five, and three more) is more likely a number than a record with a
+                // schema id.
                 if frame.is_in_header || frame.rest.len() != 3 {
                     self.has_bare_ids = true;
                 }
                 continue;
             }
+
             let known = self.definitions.entry((frame.id, is_key)).or_default();
             if given.is_object() {
                 let definition = Definition::deserialize(given)
@@ -143,7 +148,7 @@ impl Importer {
         !self.definitions.is_empty()
     }
 
-    /// Leaves the schemas that will be registered. The records of the others keep their ids.
+    /// Keeps only the schemas that will be registered. Records with any other schema keep their ids.
     pub(super) fn check(&mut self, destination: &mut Destination<'_>) -> Result<()> {
         let definitions = std::mem::take(&mut self.definitions);
         if self.has_bare_ids || definitions.values().any(Option::is_none) {
@@ -156,6 +161,7 @@ impl Importer {
                 destination.note("The records keep their schema ids, so they can be decoded only with the registry of their source. --registry-url registers their schemas.");
                 continue;
             };
+
             let subject = exported.subject.replace(TOPIC, &destination.topic);
             let Members { definition, referenced } = serde_json::from_value(json!(exported.schema))
                 .map_err(|error| Error::invalid(error.to_string()))?;
@@ -175,6 +181,7 @@ impl Importer {
                 destination.note(format!("The records keep the schema id {id}. {error}"));
                 continue;
             }
+
             let texts = referenced.into_iter().map(|(reference, own)| (reference.name, own.schema));
             previewer.schemas.define(id, RecordType::parse_schema(definition, texts.collect())?);
             destination.note(format!(
@@ -183,7 +190,8 @@ impl Importer {
             ));
             self.definitions.insert((id, is_key), Some(exported));
         }
-        // Until they are mapped, the ids may mean other schemas.
+
+        // A dry run registers nothing, so its preview must use the export's schemas: here the ids may mean others.
         if self.has_schemas() && destination.options.is_dry_run {
             destination.previewer = Some(previewer);
         }
@@ -216,6 +224,7 @@ impl Importer {
                     .map_or(SchemaId::Number(id), SchemaId::Guid),
             );
         }
+
         for (record, uses) in records.iter_mut().zip(&self.uses) {
             for (is_key, _) in [true, false].into_iter().zip(uses).filter(|(_, is_used)| **is_used) {
                 let Some((frame, mut encoded)) = Frame::of(record, is_key).zip(Encoded::of(record, is_key))
@@ -226,7 +235,7 @@ impl Importer {
                 *encoded.header.as_mut().unwrap_or(&mut encoded.data) =
                     [&id.to_bytes()[..], &frame.rest].concat().into();
                 encoded.put(record, is_key);
-                // Producers hash the id with the key.
+                // Producers hash the schema id as part of the key, so a key with a new id must be partitioned again.
                 record.partition =
                     record.partition.filter(|_| !is_key || frame.is_in_header || id == frame.id);
             }

@@ -15,15 +15,15 @@ use super::frame::{Frame, part_name};
 use super::{Choice, Decoded, Format, ProtoFile};
 use crate::{Error, ErrorKind, Result, Service, Session};
 
-/// Binary data that begins with a zero has random schema ids. No more than this many unknown ids are requested for data that
-/// should have a schema, and for data that only might.
+/// The most unknown schema ids that are requested: for data that should have a schema, and for data that only might.
+/// Binary data that begins with a zero byte yields random ids.
 const UNKNOWN_IDS_MAX: [usize; 2] = [100, 8];
 
-/// A type, and how its records name it.
+/// An Avro record, Protobuf message or JSON Schema, and how Kafka records refer to it.
 #[derive(Clone)]
 pub(super) struct Typed {
     pub(super) record_type: RecordType,
-    /// A message of a `.proto` file has none, and neither has plain JSON.
+    /// The schema id. A message of a `.proto` file has none, and neither has plain JSON.
     pub(super) id: Option<SchemaId>,
     is_in_header: bool,
 }
@@ -66,7 +66,7 @@ impl Typed {
         }
     }
 
-    /// Its format and name, which all its versions share.
+    /// The type's format and name, which all its versions share.
     pub(super) fn type_title(&self) -> String {
         self.name().map_or_else(|| self.kind().to_owned(), |name| format!("{} {name}", self.kind()))
     }
@@ -75,7 +75,8 @@ impl Typed {
         self.id.map_or_else(|| self.type_title(), |id| format!("{} (schema {id})", self.type_title()))
     }
 
-    /// Whether Avro's own JSON encoding gives a text another meaning, and it is not as `consume` prints it.
+    /// Whether a text would give other bytes in Avro's own JSON encoding, and is not as `consume` prints it, so that
+    /// the user's meaning is unclear.
     pub(super) fn has_two_readings(&self, text: &str, encoded: &Encoded) -> bool {
         let definition = &self.record_type.schema().definition;
         definition.kind == Kind::Avro
@@ -163,7 +164,7 @@ impl SchemaDecoder {
         let used =
             self.subjects.entry(number).or_insert_with(|| registry.subjects_of(number).unwrap_or_default());
         let types = RecordType::all(schema, None);
-        let mut own = types.iter().flat_map(|one| subjects(topic, is_key, one.name()));
+        let mut own = types.iter().flat_map(|record_type| subjects(topic, is_key, record_type.name()));
         // A subject that is named after the record alone says nothing about the topic.
         own.any(|subject| subject.starts_with(&format!("{topic}-")) && used.contains(&subject))
     }
@@ -189,13 +190,15 @@ impl SchemaDecoder {
             let schema = self.registry.clone().and_then(|registry| Ok(registry.schema_by_id(id)?));
             if let Err(error) = &schema {
                 self.unknown_ids[class] += 1;
-                // A secured registry denies an id that does not exist.
+                // A registry that is down is not asked again. Doubtful data does not count, because a secured registry
+                // refuses an id that does not exist.
                 if error.kind == ErrorKind::Unavailable && !is_doubtful {
                     self.registry = Err(error.clone());
                 }
             }
             self.schemas.insert(id, schema.map_err(|error| error.at(format!("Schema id {id}"))));
         }
+
         let record_type = RecordType::take(self.schemas[&id].clone()?, &mut rest)?;
         Typed { record_type, id: Some(id), is_in_header }.decode(if is_in_header {
             data.clone()
@@ -226,7 +229,7 @@ pub(super) async fn record_subject(session: &Session, topic: &str) -> Option<Str
         let name = subject.strip_prefix(&prefix).filter(|name| !name.contains('-'))?;
         let types = RecordType::all(&registry.resolve(subject, &SchemaChoice::Latest).ok()?, None);
         let is_default = ["key", "value"].contains(&name);
-        (!is_default && types.iter().any(|one| one.name().as_deref() == Some(name)))
+        (!is_default && types.iter().any(|record_type| record_type.name().as_deref() == Some(name)))
             .then(|| subject.to_owned())
     })
 }
@@ -245,6 +248,7 @@ pub(super) fn writable_types(
     if !choice.needs_schema() && session.target().url(Service::Registry).is_none() {
         return Ok(seen);
     }
+
     let registry = session.registry()?;
     let mut schemas = Vec::from_iter(match (choice.schema_id, &choice.subject) {
         (Some(id), _) => Some(registry.schema(id)?),
@@ -252,19 +256,21 @@ pub(super) fn writable_types(
         _ => None,
     });
     if schemas.is_empty() {
-        // A key's schema id is part of its identity, so it does not follow the subject.
-        if seen.is_empty() || !is_key && !seen.iter().any(|one| one.is_in_header) {
+        // A value follows the latest version of its subject. A key keeps the schema of the sample, because the schema
+        // id is part of the key's bytes.
+        if seen.is_empty() || !is_key && !seen.iter().any(|typed| typed.is_in_header) {
             let names = seen.iter().map(Typed::name).chain([None]).collect::<std::collections::BTreeSet<_>>();
             for name in names {
                 schemas.extend(latest(&registry, subjects(topic, is_key, name), is_key)?);
             }
         }
-        schemas.extend(seen.iter().map(|one| one.record_type.schema().clone()));
+        schemas.extend(seen.iter().map(|typed| typed.record_type.schema().clone()));
     }
+
     let mut types: Vec<Typed> = Vec::new();
     for schema in &schemas {
         let of_schema: Vec<_> =
-            seen.iter().filter(|one| one.record_type.schema().definition == schema.definition).collect();
+            seen.iter().filter(|typed| typed.record_type.schema().definition == schema.definition).collect();
         let own = match &choice.message {
             Some(name) => RecordType::all(schema, Some(name)),
             None => {
@@ -275,15 +281,16 @@ pub(super) fn writable_types(
                     .unwrap_or_else(|| RecordType::all(schema, None))
             }
         };
-        let by_header = of_schema.first().filter(|one| one.is_in_header || schema.id < 0);
-        let (id, is_in_header) =
-            by_header.map_or((Some(SchemaId::Number(schema.id)), false), |one| (one.id, one.is_in_header));
+        let by_header = of_schema.first().filter(|typed| typed.is_in_header || schema.id < 0);
+        let (id, is_in_header) = by_header
+            .map_or((Some(SchemaId::Number(schema.id)), false), |typed| (typed.id, typed.is_in_header));
         for typed in own.into_iter().map(|record_type| Typed { record_type, id, is_in_header }) {
             if !types.contains(&typed) {
                 types.push(typed);
             }
         }
     }
+
     match schemas.first() {
         Some(schema) if types.is_empty() => Err(no_message(schema, is_key)),
         _ => Ok(types),
@@ -296,7 +303,7 @@ pub(super) fn printed_type(session: &Session, topic: &str, is_key: bool, printed
     let (schema, used) = (registry.schema(id).ok()?, registry.subjects_of(id).ok()?);
     let mut types =
         [printed.type_name.as_deref(), None].into_iter().flat_map(|name| RecordType::all(&schema, name));
-    let record_type = types.find(|one| one.name() == printed.type_name)?;
+    let record_type = types.find(|record_type| record_type.name() == printed.type_name)?;
     let is_own = subjects(topic, is_key, record_type.name()).iter().any(|subject| used.contains(subject));
     is_own.then_some(Typed { record_type, id: Some(SchemaId::Number(id)), is_in_header: false })
 }
@@ -307,10 +314,10 @@ fn latest(
     subjects: Vec<String>,
     is_key: bool,
 ) -> Result<Option<Arc<RegisteredSchema>>> {
-    for (place, subject) in subjects.iter().enumerate() {
+    for (index, subject) in subjects.iter().enumerate() {
         match registry.resolve(subject, &SchemaChoice::Latest).map_err(Error::from) {
             Ok(schema) => return Ok(Some(schema)),
-            Err(error) if error.kind == ErrorKind::NotFound || place > 0 => {}
+            Err(error) if error.kind == ErrorKind::NotFound || index > 0 => {}
             Err(error) => {
                 return Err(error.at(format!(
                     "Choose a --{}-format, because the topic's schema cannot be looked up",

@@ -17,7 +17,8 @@ use crate::{Error, Result, Session};
 /// The prefixes of the headers `topic` and `partition`, in which Connect, Kafka Streams and Spring name the origin of a dead letter.
 const ORIGINS: [&[&str]; 3] =
     [&["__connect.errors."], &["__streams.errors."], &[SPRING_RETRY, "kafka_dlt-original-"]];
-/// Each retry topic may append these headers again, with its own name.
+/// The prefix of Spring's retry headers. Each retry topic may append them again with its own name, so the first ones
+/// count.
 const SPRING_RETRY: &str = "kafka_original-";
 
 /// The topic and partition that the headers of a dead letter name.
@@ -48,11 +49,11 @@ fn origins(record: &ConsumerRecord) -> Vec<(String, Option<i32>)> {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct ReplayPlan {
-    /// Their number.
+    /// The number of records.
     pub records: usize,
-    /// The first ones.
+    /// The first few records.
     pub first: Vec<RecordSummary>,
-    /// The topics that they go to.
+    /// The topics that the records go to.
     pub topics: Vec<String>,
     /// The partition, first offset and end offset of each span that was read.
     pub spans: Vec<(i32, i64, i64)>,
@@ -66,7 +67,7 @@ pub struct ReplayPlan {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Replayed {
-    /// Their number.
+    /// The number of records.
     pub records: u64,
     /// The warnings of the scan, and the notes of the targets.
     pub warnings: Vec<String>,
@@ -99,6 +100,8 @@ impl<'a> Replay<'a> {
         let query = Query { follow: false, start, ..query };
         let mut scan = Scan::open(session, query.clone()).await?;
         let source = Destination::open(session, &query.topic, WriteOptions::default()).await?;
+
+        // The replay is pinned to these offsets, so that it sends no record that arrives after the plan.
         let spans = scan.remaining().iter().map(|span| (span.partition, span.from, span.to)).collect();
         let query = Query { resume: Some(scan.remaining()), ..query };
         let mut replay = Self {
@@ -110,21 +113,25 @@ impl<'a> Replay<'a> {
             destinations: BTreeMap::new(),
             notes: Notes::default(),
         };
-        let (mut count, mut first, mut sources) = (0, Vec::new(), HashMap::new());
+
+        let (mut count, mut first, mut source_partitions) = (0, Vec::new(), HashMap::new());
         while let Some(records) = scan.next().await? {
             for record in records {
                 let copy = replay.copy(&record).await?;
-                // Partitions are read in no particular order.
+                // Partitions are read in no particular order, so a key from several partitions may be reordered.
                 if target.is_some() && record.key.is_some() && !replay.options.raw {
-                    let place = sources.hasher().hash_one((&copy.key, copy.partition));
-                    if *sources.entry(place).or_insert(record.partition) != record.partition {
+                    let key_hash = source_partitions.hasher().hash_one((&copy.key, copy.partition));
+                    if *source_partitions.entry(key_hash).or_insert(record.partition) != record.partition {
                         replay.notes.add("Some keys are in several partitions, so their records may arrive out of order. An export and import merges them by time.");
                     }
                 }
-                first.extend((count < PREVIEW).then(|| scan.decoder().summary(&copy)));
+                if count < PREVIEW {
+                    first.push(scan.decoder().summary(&copy));
+                }
                 count += 1;
             }
         }
+
         let warnings = replay.warnings(&scan);
         let topics = replay.destinations.keys().cloned().collect();
         Ok((
@@ -145,6 +152,7 @@ impl<'a> Replay<'a> {
         scan.warnings().into_iter().chain(self.notes.all().iter().chain(of_targets).cloned()).collect()
     }
 
+    /// Returns the record to send for a stored one, checked against its target, which is opened on first use.
     async fn copy(&mut self, record: &ConsumerRecord) -> Result<Record> {
         let at = |error: Error| error.at(format!("Partition {}, offset {}", record.partition, record.offset));
         let chosen = self.target.clone().map(|topic| (topic, Some(record.partition.0)));
@@ -156,8 +164,9 @@ impl<'a> Replay<'a> {
         if self.target.is_none() && origins(record).iter().any(|(other, _)| *other != topic) {
             self.notes.add("The headers of some records disagree about their origin. Connect's come first, then those of Kafka Streams; --to names another topic.");
         }
+
         if !self.destinations.contains_key(&topic) {
-            // Any producer can write such a header.
+            // Any producer can write an origin header, so the header must not lead into an internal topic.
             if self.target.is_none() {
                 crate::topics::check_not_internal(&topic)?;
             }
@@ -166,10 +175,11 @@ impl<'a> Replay<'a> {
             if self.target.is_some() {
                 destination.check_source(&mut self.source);
             }
-            // Copies are not encoded, and there may be many targets.
+            // The sample is freed, because copies are not encoded and there may be many targets.
             destination.sample = Sample::default();
             self.destinations.insert(topic.clone(), destination);
         }
+
         let destination = self.destinations.get_mut(&topic).expect("it has been opened");
         let copy = Record {
             headers: record.headers.iter().collect(),

@@ -11,9 +11,10 @@ use super::{Format, Parts, Query, Reader, Scan, Span};
 use crate::offset_snapshot::Topic;
 use crate::{Result, Session};
 
-/// The offsets that are read of each partition: to learn the size of records, as the sample, and if that has only tombstones.
+/// How many offsets of each partition are read in successive attempts: a few to learn the size of records, then the
+/// sample, then more if that has only tombstones.
 const WINDOWS: [usize; 3] = [4, 100, 10_000];
-/// The windows of large records are shortened to about this much in all.
+/// The total size that a sample should have. If records are large, the windows are shortened to it.
 const BYTES_WANTED: usize = 2 << 20;
 const PARTITIONS_MAX: usize = 16;
 const BYTES_MAX: usize = 16 << 20;
@@ -21,14 +22,14 @@ const KEY_SEARCH_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Sample {
-    /// The newest first.
+    /// The sampled records, the newest first.
     pub(super) records: Vec<ConsumerRecord>,
-    /// Whether the topic has no others.
+    /// Whether the sample has all records of the topic.
     pub(super) is_complete: bool,
 }
 
 impl Sample {
-    /// It stops after the first window for which `suffices` holds.
+    /// Reads the topic's newest records. The first, small window is enough if `suffices` holds for it.
     pub(super) async fn take(
         session: &Session,
         name: &str,
@@ -40,8 +41,11 @@ impl Sample {
         let led: Vec<_> = led.map(|(index, _)| reader.partition(*index)).collect();
         let (starts, ends) =
             (reader.consumer.beginning_offsets(&led).await?, reader.consumer.end_offsets(&led).await?);
-        let logs = led.iter().map(|one| Span::new(one.partition.0, starts[one].0, ends[one].0));
+        let logs = led
+            .iter()
+            .map(|partition| Span::new(partition.partition.0, starts[partition].0, ends[partition].0));
         let (logs, mut sample) = (Vec::from_iter(logs.filter(|log| !log.is_empty())), Self::default());
+
         let mut affordable = usize::MAX;
         for wanted in WINDOWS {
             let window = wanted.min(affordable);
@@ -61,6 +65,7 @@ impl Sample {
                 };
                 reader.poll(keep).await?;
             }
+
             sample.is_complete = led.len() == topic.partitions.len()
                 && reader.open.is_empty()
                 && unread.iter().all(|log| log.is_empty());
@@ -73,6 +78,7 @@ impl Sample {
                 break;
             }
         }
+
         sample.records.sort_by_key(|record| Reverse((record.timestamp, record.offset, record.partition)));
         Ok(sample)
     }
@@ -111,7 +117,7 @@ impl Sample {
             .all(|(_, bytes)| bytes.len() > 64 || Format::of(bytes) == Format::Text)
     }
 
-    /// The records whose key or value has any bytes, with those.
+    /// Returns the records whose key, or value, is not empty, each with those bytes.
     pub(super) fn with(&self, is_key: bool) -> impl Iterator<Item = (&ConsumerRecord, &[u8])> {
         self.records.iter().filter_map(move |record| {
             Some((record, &record.part(is_key).filter(|bytes| !bytes.is_empty())?[..]))

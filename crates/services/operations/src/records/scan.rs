@@ -21,7 +21,8 @@ use super::{Decoder, Format, ProtoFile, watch};
 use crate::position::Logs;
 use crate::{Error, ErrorKind, Position, Result, Session, needs_services, offset_snapshot};
 
-/// A search from the oldest record with a higher limit returns its matches as they arrive.
+/// The highest limit for which a search from the oldest record sorts its matches by timestamp. With a higher limit,
+/// matches are returned as they arrive.
 const SORTED_MAX: usize = 10_000;
 
 const SAMPLE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
@@ -37,13 +38,13 @@ pub struct Query {
     pub topic: String,
     /// The id that an earlier scan has found. If the topic has another now, the scan fails with [`ErrorKind::Conflict`].
     pub topic_id: Option<String>,
-    /// Its partitions, or all if empty.
+    /// The partitions to read, or all if empty.
     pub partitions: Vec<i32>,
     /// Where to begin.
     pub start: Start,
-    /// Where to stop, if that is before the end. It does not apply with `follow`.
+    /// Where to stop, if that is before the end. This is ignored with `follow`.
     pub end: Option<Position>,
-    /// What an earlier scan has left. It replaces the offsets that `start` means.
+    /// The spans that an earlier scan has left. These replace the offsets that `start` means.
     pub resume: Option<Vec<Span>>,
     /// Whether to wait for new records at the end.
     pub follow: bool,
@@ -51,15 +52,15 @@ pub struct Query {
     pub limit: Option<usize>,
     /// The decoded key that records must have.
     pub key: Option<String>,
-    /// A SQL condition that they must meet.
+    /// A SQL condition that records must meet.
     pub filter: Option<String>,
     /// The zone in which the condition compares times that name none, such as `Europe/Paris`. The default is UTC.
     pub time_zone: Option<String>,
-    /// A text that their key, value or headers must contain.
+    /// A text that a record's key, value or headers must contain.
     pub text: Option<String>,
     /// The schema of values that have no schema id.
     pub proto: Option<ProtoFile>,
-    /// Its message, if it has several.
+    /// The message type in `proto`, if that has several.
     pub message: Option<String>,
     /// Like `proto`, for keys.
     pub key_proto: Option<ProtoFile>,
@@ -69,7 +70,7 @@ pub struct Query {
     pub formats: [Format; 2],
     /// Whether to read open and aborted transactions too.
     pub uncommitted: bool,
-    /// Whether to return only the latest record of each key, and no tombstone. It does not apply with `follow`.
+    /// Whether to return only the latest record of each key, and no tombstone. This is ignored with `follow`.
     pub is_latest_only: bool,
 }
 
@@ -77,16 +78,16 @@ pub struct Query {
 pub struct Scan {
     pub(super) partition_count: usize,
     topic_id: String,
-    /// Whether it fails if the topic is created again.
+    /// Whether the scan fails if the topic is deleted and created again.
     is_bound_to_id: bool,
     reader: Reader,
-    /// To be read after the reader's open spans.
+    /// The spans to read after the reader's open ones.
     queued: Vec<Span>,
-    /// Beyond the page that was asked for.
+    /// The spans beyond the requested page. They are not read, but count as remaining.
     beyond: Vec<Span>,
     /// Replaces `queued` if only the oldest or newest matches are wanted.
     search: Option<Search>,
-    /// Of a topic that is followed.
+    /// The latest status of the topic, if it is followed.
     status: Option<Receiver<watch::Status>>,
     /// Whether partitions that are added are followed too.
     follows_all: bool,
@@ -107,8 +108,9 @@ struct Matcher {
     text: Option<TextSearch>,
     latest: Option<LatestOffsets>,
     scanned: u64,
-    /// Records for which the filter could not be evaluated, and why for the first.
+    /// The number of records for which the filter could not be evaluated.
     skipped: u64,
+    /// Why the first such record was skipped.
     reason: Option<String>,
 }
 
@@ -118,15 +120,16 @@ struct Matcher {
 pub struct ScanProgress {
     /// The records that were read.
     pub scanned: u64,
-    /// Those that the query selects.
+    /// The records that the query selects.
     pub matched: u64,
-    /// Those that could not be tested.
+    /// The records that could not be tested.
     pub skipped: u64,
     /// See [`Scan::warnings`].
     pub warnings: Vec<String>,
     /// See [`Scan::trouble`].
     pub trouble: Option<String>,
-    /// The warning about an open transaction. In a scan that follows, it comes and goes, and is not among `warnings`.
+    /// The warning about an open transaction. In a scan that follows, this warning comes and goes, and is not among
+    /// `warnings`.
     pub held_back_warning: Option<String>,
     /// See [`Query::topic_id`].
     pub topic_id: String,
@@ -151,6 +154,7 @@ impl Scan {
         if !cfg!(feature = "services") && query.formats.contains(&Format::Registry) {
             return Err(needs_services("The registry format"));
         }
+
         let mut reader = Reader::new(session, &query.topic, !query.uncommitted).await?;
         let text = query.text.as_deref().filter(|text| !text.is_empty()).map(TextSearch::new).transpose()?;
         let topic = offset_snapshot::layout_of(session.admin().await?, &query.topic).await?;
@@ -158,33 +162,43 @@ impl Scan {
         if query.topic_id.as_ref().is_some_and(|wanted| *wanted != topic_id) {
             return Err(created_again());
         }
+
         let Offsets { spans: mut queued, ends, held_back } =
             offsets(session, &reader, &query, &topic).await?;
         let mut latest = None;
         if query.is_latest_only && !query.follow {
             latest = Some(LatestOffsets::read(&mut reader, up_to_ends(&queued, &ends)).await?);
         }
+
+        // Without a search, a limit is met by choosing the page of offsets beforehand. A search must find its matches
+        // first.
         let is_search = predicate.is_some() || text.is_some() || query.key.is_some() || latest.is_some();
         let newest = query.start == Start::Newest;
-        let is_one_each =
+        let has_one_span_per_partition =
             queued.iter().map(|span| span.partition).collect::<BTreeSet<_>>().len() == queued.len();
         let (mut beyond, mut search, mut limit) = (Vec::new(), None, query.limit);
-        if let Some(count) = limit.filter(|_| !is_search && is_one_each && (newest || !query.follow)) {
+        if let Some(count) =
+            limit.filter(|_| !is_search && has_one_span_per_partition && (newest || !query.follow))
+        {
             let page = reader.split_off_page(&mut queued, count, newest).await?;
             (beyond, limit) = (std::mem::replace(&mut queued, page), None);
         } else if query.follow && newest {
             return Err(Error::invalid("A search from the newest record cannot follow the topic."));
         }
+
         if query.follow {
-            queued.iter_mut().for_each(|span| span.to = UNBOUNDED);
+            for span in &mut queued {
+                span.to = UNBOUNDED;
+            }
         }
         queued.retain(|span| !span.is_empty());
         let total = length(&queued);
-        if let Some(count) =
-            limit.filter(|count| is_one_each && !query.follow && (newest || *count <= SORTED_MAX))
+        if let Some(count) = limit
+            .filter(|count| has_one_span_per_partition && !query.follow && (newest || *count <= SORTED_MAX))
         {
             search = Some(Search::new(&std::mem::take(&mut queued), count, newest));
         }
+
         let decoder = decoder(session, &query, &topic).await?;
         Ok(Self {
             partition_count: topic.partitions.len(),
@@ -216,7 +230,7 @@ impl Scan {
         })
     }
 
-    /// Returns the next matches, which may be none, or `None` at the end. It returns within milliseconds.
+    /// Returns the next matches, which may be none, or `None` at the end. Each call returns within milliseconds.
     ///
     /// # Errors
     /// The principal may not read the topic, or a partition is unavailable or corrupt.
@@ -226,6 +240,7 @@ impl Scan {
         {
             return Err(created_again());
         }
+
         let matcher = &mut self.matcher;
         if let Some(search) = &mut self.search {
             let matches = search.next(&mut self.reader, |record| matcher.matches(record)).await?;
@@ -235,6 +250,7 @@ impl Scan {
         if self.matched >= self.limit || self.reader.open.is_empty() && self.queued.is_empty() {
             return Ok(None);
         }
+
         if self.reader.open.is_empty() {
             self.queued.sort_unstable();
             let mut seen = BTreeSet::new();
@@ -249,6 +265,7 @@ impl Scan {
                 self.reader.follow_exactly(&partitions)?;
             }
         }
+
         let (mut matches, left) = (Vec::new(), self.limit - self.matched);
         let take = |record| {
             if matcher.matches(&record) {
@@ -303,7 +320,7 @@ impl Scan {
         [untested, unseen, held_back].into_iter().flatten().chain(floats).collect()
     }
 
-    /// The decoder of its records.
+    /// The decoder of the scan's records.
     pub fn decoder(&mut self) -> &mut Decoder {
         &mut self.matcher.decoder
     }
@@ -328,7 +345,7 @@ impl Scan {
             .collect()
     }
 
-    /// Its counters. `done` and `total` count offsets, and mean nothing while following.
+    /// The scan's counters. `done` and `total` count offsets, and mean nothing while following.
     pub fn progress(&self) -> ScanProgress {
         let (matcher, open) = (&self.matcher, Vec::from_iter(self.reader.open.values().copied()));
         let waiting = self.search.as_ref().map_or_else(|| length(&self.queued), Search::uncovered);
@@ -376,7 +393,7 @@ pub(super) async fn decoder(
     if let Some(file) = &query.key_proto {
         decoder.key_message = Some(Typed::of_file(file, query.key_message.as_deref())?);
     }
-    // A partition that cannot be read must not keep the others from being read.
+    // Sampling may fail or time out, because a partition that cannot be read must not keep the others from being read.
     if query.formats.contains(&Format::Auto)
         && let Ok(Ok(sample)) =
             tokio::time::timeout(SAMPLE_TIMEOUT, Sample::take(session, &query.topic, topic, Sample::is_plain))
@@ -402,11 +419,11 @@ fn up_to_ends(spans: &[Span], ends: &[Span]) -> Vec<Span> {
 
 /// The offsets of a query.
 struct Offsets {
-    /// Those to read.
+    /// The spans to read.
     spans: Vec<Span>,
     /// For each partition, the empty span at the end of its log.
     ends: Vec<Span>,
-    /// The number of those behind open transactions.
+    /// The number of offsets behind open transactions.
     held_back: i64,
 }
 
@@ -424,14 +441,18 @@ async fn offsets(
         .into_iter()
         .map(|index| reader.partition(index))
         .collect();
-    if let Some(offline) = partitions.iter().find(|one| topic.partitions[&one.partition.0].leader.is_none()) {
+
+    if let Some(offline) =
+        partitions.iter().find(|partition| topic.partitions[&partition.partition.0].leader.is_none())
+    {
         return Err(Error::new(
             ErrorKind::Unavailable,
             format!("Partition {offline} has no leader. Choose the other partitions to read them."),
         ));
     }
+
     let consumer = &reader.consumer;
-    // Before the last stable offsets, so that new records do not count as held back.
+    // The high watermarks are read before the last stable offsets, so that new records do not count as held back.
     let latest: Vec<_> = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
     let high_watermarks = session.admin().await?.list_offsets(&latest).await?;
     let (starts, ends) =
@@ -441,6 +462,7 @@ async fn offsets(
         .filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset.0)))
         .collect();
     let held_back = high_watermarks.iter().map(|(partition, high)| (high - ends[partition].0).max(0)).sum();
+
     let within_log = |Span { partition: index, from, to }| {
         let (start, end) = (starts[&reader.partition(index)].0, ends[&reader.partition(index)].0);
         Span::new(index, from.min(end).max(start), to.min(end).max(start))
@@ -455,6 +477,7 @@ async fn offsets(
             held_back,
         });
     }
+
     query.start.check_reached(high_watermarks.iter().map(|(_, high)| *high))?;
     let admin = session.admin().await?;
     let logs: Logs = partitions
@@ -488,12 +511,14 @@ impl Matcher {
         if self.latest.as_ref().is_some_and(|latest| !latest.contains(record)) {
             return Ok(false);
         }
+
         let (uses_key, uses_value) = self.predicate.as_ref().map_or((false, false), Filter::uses);
         if let Some(text) = &mut self.text
             && !text.matches(record, &mut self.decoder)?
         {
             return Ok(false);
         }
+
         let key = if uses_key || self.key.is_some() { self.decoder.text(record, true)? } else { None };
         if let Some(wanted) = &self.key {
             // A string in a registry format is shown in quotes.
@@ -508,6 +533,7 @@ impl Matcher {
                 return Ok(false);
             }
         }
+
         let Some(predicate) = &mut self.predicate else { return Ok(true) };
         let value = if uses_value { self.decoder.text(record, false)? } else { None };
         predicate.matches(record, key.as_deref(), value.as_deref())

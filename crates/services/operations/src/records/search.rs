@@ -14,7 +14,7 @@ const FIRST_WINDOW: i64 = 1000;
 const WINDOW_MAX: i64 = 1 << 20;
 
 struct Partition {
-    /// In a search from the newest record, it includes the whole window that is being read.
+    /// The offsets not read yet. In a search from the newest record, they include the whole window that is being read.
     unread: Span,
     window: Option<Span>,
     /// The nearest matches that have not been released, in the order of their offsets.
@@ -27,7 +27,7 @@ pub(super) struct Search {
     partitions: BTreeMap<i32, Partition>,
     newest: bool,
     /// How many more matches may be released.
-    left: usize,
+    remaining_matches: usize,
     window: i64,
 }
 
@@ -41,7 +41,8 @@ impl Partition {
         if newest { self.matches.back() } else { self.matches.front() }
     }
 
-    /// With `limit` matches, those further away were not kept, so their offsets remain unread.
+    /// Marks the finished window as read. If the partition has `limit` matches, those further away were not kept, so
+    /// their offsets remain unread.
     fn end_window(&mut self, newest: bool, limit: usize) {
         match (self.window.take(), self.matches.front().filter(|_| self.matches.len() >= limit)) {
             (Some(window), first) if newest => {
@@ -58,7 +59,7 @@ impl Partition {
 }
 
 impl Search {
-    /// `spans` are of different partitions.
+    /// Creates a search of `spans`, which must be of different partitions.
     pub(super) fn new(spans: &[Span], limit: usize, newest: bool) -> Self {
         let partition = |span: &Span| {
             (
@@ -66,7 +67,12 @@ impl Search {
                 Partition { unread: *span, window: None, matches: VecDeque::new(), reached: None },
             )
         };
-        Self { partitions: spans.iter().map(partition).collect(), newest, left: limit, window: FIRST_WINDOW }
+        Self {
+            partitions: spans.iter().map(partition).collect(),
+            newest,
+            remaining_matches: limit,
+            window: FIRST_WINDOW,
+        }
     }
 
     /// Returns the next matches from the nearest on, which may be none, or `None` at the end.
@@ -75,10 +81,11 @@ impl Search {
         reader: &mut Reader,
         mut is_match: impl FnMut(&ConsumerRecord) -> bool,
     ) -> Result<Option<Vec<ConsumerRecord>>> {
-        let (newest, left, size) = (self.newest, self.left, self.window);
-        if left == 0 {
+        let (newest, remaining_matches, size) = (self.newest, self.remaining_matches, self.window);
+        if remaining_matches == 0 {
             return Ok(None);
         }
+
         if reader.open.is_empty() {
             let windows = self.partitions.values_mut().filter(|partition| partition.needs_reading());
             let windows: Vec<_> = windows
@@ -90,24 +97,30 @@ impl Search {
             reader.start(windows)?;
             self.window = (4 * size).min(WINDOW_MAX);
         }
+
         let partitions = &mut self.partitions;
         let take = |record: ConsumerRecord| {
             let partition = partitions.get_mut(&record.partition.0);
-            if let Some(partition) = partition.filter(|partition| newest || partition.matches.len() < left) {
+            if let Some(partition) =
+                partition.filter(|partition| newest || partition.matches.len() < remaining_matches)
+            {
                 partition.reached = partition.reached.max(Some(distance(&record, newest)));
                 if !newest {
                     partition.unread.from = record.offset.0 + 1;
                 }
                 if is_match(&record) {
                     partition.matches.push_back(record);
-                    partition.matches.drain(..partition.matches.len().saturating_sub(left));
+                    partition.matches.drain(..partition.matches.len().saturating_sub(remaining_matches));
                 }
             }
             ControlFlow::Continue(())
         };
         reader.poll(take).await?;
+
         if reader.open.is_empty() {
-            self.partitions.values_mut().for_each(|partition| partition.end_window(newest, left));
+            for partition in self.partitions.values_mut() {
+                partition.end_window(newest, remaining_matches);
+            }
         } else if newest {
             // A window is read forwards, so its newest matches come last.
             return Ok(Some(Vec::new()));
@@ -115,17 +128,18 @@ impl Search {
         Ok(Some(std::iter::from_fn(|| self.release()).collect()))
     }
 
+    /// Returns the nearest match, unless a partition that must still be read could have a nearer one.
     fn release(&mut self) -> Option<ConsumerRecord> {
         let newest = self.newest;
         let heads = self
             .partitions
             .iter()
             .filter_map(|(index, partition)| Some((distance(partition.nearest(newest)?, newest), *index)));
-        let (nearest, index) = heads.min().filter(|_| self.left > 0)?;
+        let (nearest, index) = heads.min().filter(|_| self.remaining_matches > 0)?;
         if self.partitions.values().any(|other| other.needs_reading() && other.reached < Some(nearest)) {
             return None;
         }
-        self.left -= 1;
+        self.remaining_matches -= 1;
         let matches = &mut self.partitions.get_mut(&index)?.matches;
         if newest { matches.pop_back() } else { matches.pop_front() }
     }

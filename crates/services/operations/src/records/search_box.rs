@@ -21,11 +21,11 @@ const BUILT_IN: &[&str] =
 
 /// What the newest values of a topic are.
 enum Values {
-    /// There are none, or they cannot be read.
+    /// The topic has no values, or they cannot be read.
     Unknown,
-    /// None is a JSON object.
+    /// No value is a JSON object.
     Text,
-    /// With the names of their top-level fields, other than nested objects.
+    /// Some values are JSON objects, with these top-level fields, apart from nested objects.
     Objects(BTreeSet<String>),
 }
 
@@ -58,6 +58,7 @@ async fn newest_values(session: &Session, query: &Query) -> Result<Values> {
     if let Some(file) = &query.proto {
         decoder.message = Some(Typed::of_file(file, query.message.as_deref())?);
     }
+
     let mut has_text = false;
     let mut names: Option<BTreeSet<String>> = None;
     for record in &sample.records {
@@ -69,6 +70,7 @@ async fn newest_values(session: &Session, query: &Query) -> Result<Values> {
         let comparable = fields.iter().filter(|(_, value)| !value.get().starts_with('{'));
         names.get_or_insert_default().extend(comparable.map(|(name, _)| name.to_string()));
     }
+
     Ok(match names {
         Some(names) => Values::Objects(names),
         None if has_text => Values::Text,
@@ -93,11 +95,13 @@ fn with_string_literals(input: &str, values: &Values) -> String {
     if input.len() > INPUT_MAX {
         return input.to_owned();
     }
+
     let tokens = tokens(input).unwrap_or_default();
     let has_variables = tokens.iter().any(|placed| is_one_of(placed, &["=>"]));
     let no_names = BTreeSet::new();
     let names = if let Values::Objects(names) = values { names } else { &no_names };
     let upper_case_names: BTreeSet<_> = names.iter().map(|name| name.to_uppercase()).collect();
+
     let mut rewritten = String::new();
     let mut copied = 0;
     for window in tokens.windows(4) {
@@ -109,6 +113,7 @@ fn with_string_literals(input: &str, values: &Values) -> String {
             || is_one_of(previous, &["<", "<=", ">", ">=", "LIKE", "ILIKE", "BETWEEN", "AND", ",", "["])
             || is_one_of(before_previous, &["IN"]);
         let (Token::Quoted(text) | Token::Word(text)) = &operand.token else { continue };
+
         let is_literal = if matches!(operand.token, Token::Quoted(_)) {
             is_right_operand && input[operand.start..].starts_with('"') && !names.contains(text)
         } else {
@@ -118,6 +123,7 @@ fn with_string_literals(input: &str, values: &Values) -> String {
                 || upper_case_names.contains(&text.to_uppercase());
             is_tested_for_equality && !may_be_name
         };
+
         if is_whole_operand && is_literal {
             let escaped = text.replace('\'', "''");
             rewritten.extend([&input[copied..operand.start], "'", escaped.as_str(), "'"]);

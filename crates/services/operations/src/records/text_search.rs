@@ -15,7 +15,8 @@ const JSON_PUNCTUATION: [char; 6] = [':', ',', '{', '}', '[', ']'];
 
 pub(super) struct TextSearch {
     pattern: Regex,
-    /// Its longest part that is never escaped, in lower case. Finding that costs far less than the pattern.
+    /// The longest part of the text that JSON never escapes, in lower case. Looking for it first costs far less than
+    /// the pattern.
     plain_part: Finder<'static>,
     lower_case: Vec<u8>,
     /// Whether the text has other bytes in Latin-1 than in UTF-8.
@@ -58,6 +59,7 @@ impl TextSearch {
                 "The text to search for has more than {LETTERS_MAX} characters."
             )));
         }
+
         let is_json = text.contains("\":");
         let literal = if is_json { "-_.@" } else { " -_.,:@" };
         let parts = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !literal.contains(letter));
@@ -91,7 +93,8 @@ impl TextSearch {
             && self.pattern.is_match(String::from_iter(bytes.iter().copied().map(char::from)).as_bytes())
     }
 
-    /// Binary data is searched both as it is shown and as it is stored. The error is why a record without a match was not decoded.
+    /// Whether the record contains the text. Binary data is searched both as it is shown and as it is stored. Without
+    /// a match, a failure to decode is returned as the error.
     pub(super) fn matches(&mut self, record: &ConsumerRecord, decoder: &mut Decoder) -> Result<bool, String> {
         let mut error = None;
         for is_key in [false, true] {
@@ -110,6 +113,7 @@ impl TextSearch {
                 return Ok(true);
             }
         }
+
         let is_found = record.headers.iter().any(|header| {
             self.is_in(&header.key)
                 || header_value(&header).is_some_and(|(_, text)| self.is_in(text.as_bytes()))

@@ -11,23 +11,23 @@ use super::{Decoded, Decoder, Parts};
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct RecordView {
-    /// Its partition's index.
+    /// The index of the record's partition.
     pub partition: i32,
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// Its time in milliseconds since 1970.
+    /// The record's timestamp, in milliseconds since 1970.
     pub timestamp: i64,
-    /// The bytes of its key and value.
+    /// The total size of the key and the value, in bytes.
     pub size: usize,
-    /// Its key, unless that is null.
+    /// The key, unless it is null.
     pub key: Option<PartView>,
-    /// Its value, unless that is null.
+    /// The value, unless it is null.
     pub value: Option<PartView>,
-    /// Its first headers.
+    /// The first headers.
     pub headers: Vec<HeaderView>,
-    /// The number of all its headers.
+    /// The number of all headers.
     pub header_count: usize,
-    /// Where it came from, if it is a dead letter.
+    /// Where the record came from, if it is a dead letter.
     pub origin: Option<Origin>,
 }
 
@@ -37,15 +37,15 @@ pub struct RecordView {
 pub struct PartView {
     /// The decoder that was used, such as `avro`.
     pub decoder: &'static str,
-    /// The start of its text.
+    /// The start of the decoded text.
     pub text: String,
     /// Whether the text goes on.
     pub truncated: bool,
     /// Whether the whole text is JSON.
     pub json: bool,
-    /// Its bytes before decoding.
+    /// The size in bytes before decoding.
     pub size: Option<usize>,
-    /// The id of its schema.
+    /// The id of the schema that decoded it.
     pub schema_id: Option<i32>,
     /// Why the chosen decoder failed.
     pub error: Option<String>,
@@ -55,9 +55,9 @@ pub struct PartView {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct HeaderView {
-    /// The start of its name.
+    /// The start of the header's name.
     pub key: String,
-    /// The start of its value, unless that is null.
+    /// The start of the header's value, unless that is null.
     pub value: Option<String>,
 }
 
@@ -75,17 +75,17 @@ pub struct Origin {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct RecordSummary {
-    /// Its topic.
+    /// The record's topic.
     pub topic: String,
-    /// Its partition, unless the producer chooses that.
+    /// The record's partition, unless the producer chooses it.
     pub partition: Option<i32>,
-    /// The start of its key.
+    /// The start of the key's text.
     pub key: Option<String>,
-    /// The start of its value.
+    /// The start of the value's text.
     pub value: Option<String>,
-    /// The decoder of its key.
+    /// The decoder of the key.
     pub key_format: Option<&'static str>,
-    /// The decoder of its value.
+    /// The decoder of the value.
     pub value_format: Option<&'static str>,
 }
 
@@ -109,6 +109,7 @@ impl Decoder {
             key: cut(&String::from_utf8_lossy(&header.key)),
             value: header_value(&header).map(|(_, text)| cut(&text)),
         });
+
         RecordView {
             partition: record.partition.0,
             offset: record.offset.0,

@@ -19,7 +19,7 @@ pub(super) struct Status {
     pub(super) trouble: Option<String>,
 }
 
-/// Tells why a topic cannot be written. Its clones watch together, until all are dropped.
+/// Reports why a topic cannot be written. Clones share one background check, which ends when all are dropped.
 #[derive(Clone)]
 pub struct TopicWatch(watch::Receiver<Status>);
 

@@ -16,14 +16,15 @@ use super::sample::Sample;
 use super::{Decoder, Format};
 use crate::{Result, time};
 
-/// Eight random bytes are this near a given time once in 300 million.
+/// How far a window's time may be from the record's timestamp. Eight random bytes are this near a given time once in
+/// 300 million.
 const DISTANCE_MS_MAX: u64 = 366 * 86_400_000;
 
 /// A window in milliseconds since 1970.
 #[derive(Clone, Copy)]
 pub(super) struct Window {
     pub(super) start: i64,
-    /// Only the key of a session has it.
+    /// The window's end, which only the key of a session has.
     pub(super) end: Option<i64>,
 }
 
@@ -58,7 +59,7 @@ impl fmt::Display for Window {
 
 /// Encodes displayed keys for a topic whose keys have windows.
 pub(super) struct WindowEncoder {
-    /// Of the key without its window.
+    /// The format of the key without its window.
     format: Format,
     schema: Option<Typed>,
 }

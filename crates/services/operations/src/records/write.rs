@@ -12,9 +12,10 @@ use tokio::time::Instant;
 
 use crate::{Error, ErrorKind, Result, Session, offset_snapshot};
 
-/// The most records whose acknowledgement is not awaited.
+/// The most records that may be sent and not yet acknowledged.
 const IN_FLIGHT_MAX: usize = 20_000;
-/// A broker responds alike while it creates a topic and if it never will.
+/// How long to wait for an automatically created topic. A broker responds alike while it creates a topic and if it
+/// never will.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 const CREATION_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -22,7 +23,7 @@ const CREATION_BACKOFF: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ProducerSettings {
-    /// The codec of its batches.
+    /// The compression codec of the batches.
     pub compression: CompressionType,
     /// With an id, all records are one transaction.
     pub transactional_id: Option<String>,
@@ -30,11 +31,12 @@ pub struct ProducerSettings {
 
 enum Sender {
     Idempotent(Producer),
-    /// Its transaction is open until the writer finishes or fails.
+    /// A producer whose transaction is open until the writer finishes or fails.
     Transactional(Box<TransactionalProducer>),
 }
 
-/// Sends records to topics that exist. It stops at the first failure, whose message says how many were written.
+/// Sends records to topics that exist. The writer stops at the first failure, whose message says how many records were
+/// written.
 pub struct Writer<'a> {
     session: &'a Session,
     sender: Sender,
@@ -45,7 +47,7 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Connects.
+    /// Creates a writer with the default settings.
     ///
     /// # Errors
     /// An unreachable cluster.
@@ -53,10 +55,10 @@ impl<'a> Writer<'a> {
         Self::with_settings(session, &ProducerSettings::default()).await
     }
 
-    /// Like [`Self::new`].
+    /// Creates a writer, and begins its transaction if `settings` has a transactional id.
     ///
     /// # Errors
-    /// Also a transactional id that the cluster refuses.
+    /// An unreachable cluster, or a transactional id that the cluster refuses.
     pub async fn with_settings(session: &'a Session, settings: &ProducerSettings) -> Result<Self> {
         let mut options = session.producer_options();
         options.compression = Compression::with_default_level(settings.compression);
@@ -90,7 +92,8 @@ impl<'a> Writer<'a> {
     }
 
     async fn try_send(&mut self, record: Record) -> Result<()> {
-        // A typing mistake must neither create a topic nor wait for a partition to be added.
+        // The topic and partition are checked first, so that a typing mistake neither creates a topic nor waits for a
+        // partition to be added.
         let needed = record.partition.map_or(0, |index| usize::try_from(index.0).unwrap_or(0));
         if self.partition_counts.get(&record.topic).is_none_or(|count| needed >= *count) {
             let count = offset_snapshot::layout_of(self.session.admin().await?, &record.topic)
@@ -103,6 +106,7 @@ impl<'a> Writer<'a> {
             }
             self.partition_counts.insert(record.topic.clone(), count);
         }
+
         let delivery = match &mut self.sender {
             Sender::Idempotent(producer) => producer.send(record).await?,
             Sender::Transactional(producer) => transaction(producer)?.send(record).await.map_err(cause)?,

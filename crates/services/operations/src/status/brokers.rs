@@ -17,7 +17,7 @@ use crate::Result;
 /// A node that takes longer is reported as not responding.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const FENCED_TIMEOUT: Duration = Duration::from_secs(2);
-/// A voter that has not fetched for this long counts as not following. It equals the quorum's fetch timeout.
+/// A voter that has not fetched for this long counts as not following. The value equals the quorum's fetch timeout.
 const FETCH_TIMEOUT_MS: i64 = 2000;
 
 /// What one broker says.
@@ -32,11 +32,12 @@ struct Response {
 pub(super) async fn gather(admin: &Admin, status: &mut Status) -> Result<()> {
     let gathered = gather_through(admin, status).await;
     let Some(address) = replacement(status) else { return gathered };
+
     let mut options = admin.cluster().secured_options().clone();
     options.options.bootstrap_servers = vec![address];
     let mut fresh = Status::default();
-    let again = async { gather_through(&Admin::of(options.connect().await?), &mut fresh).await };
-    if !matches!(timeout(RESPONSE_TIMEOUT, again).await, Ok(Ok(()))) {
+    let retry = async { gather_through(&Admin::of(options.connect().await?), &mut fresh).await };
+    if !matches!(timeout(RESPONSE_TIMEOUT, retry).await, Ok(Ok(()))) {
         return gathered;
     }
     status.cluster = fresh.cluster;
@@ -45,7 +46,8 @@ pub(super) async fn gather(admin: &Admin, status: &mut Status) -> Result<()> {
     Ok(())
 }
 
-/// Returns another broker to ask, if one with a hung disk is listed as alive: its own metadata may have stopped.
+/// Returns another broker to ask, if a broker with a hung disk is listed as alive, because that broker's metadata may
+/// be stale.
 fn replacement(status: &Status) -> Option<String> {
     let stuck = status.report.findings.iter().filter(|finding| finding.code == Code::DiskStuck);
     let stuck = Vec::from_iter(stuck.map(|finding| &finding.subject));
@@ -63,12 +65,14 @@ async fn gather_through(admin: &Admin, status: &mut Status) -> Result<()> {
     cluster.brokers = admin.describe_cluster().await?.brokers;
     let ids = BTreeSet::from_iter(cluster.brokers.iter().map(|broker| broker.id));
     cluster.alive = Some(ids.clone());
+
     let requests = Vec::from_iter(ids.iter().map(|id| timeout(RESPONSE_TIMEOUT, ask(admin, *id))));
     let of_quorum = async {
         let quorum = timeout(RESPONSE_TIMEOUT, admin.describe_quorum()).await.ok().transpose();
         quorum.map(|quorum| cluster.quorum = quorum)
     };
     let (of_quorum, responses, of_fenced) = tokio::join!(of_quorum, join_all(requests), stuck_disks(admin));
+
     status.report.findings.extend(of_fenced);
     for (id, response) in ids.into_iter().zip(responses) {
         let Ok(response) = response else {
@@ -88,7 +92,8 @@ async fn gather_through(admin: &Admin, status: &mut Status) -> Result<()> {
     Ok(of_quorum?)
 }
 
-/// Asks the fenced brokers whether a disk is the cause. Most do not respond, which other findings cover.
+/// Asks the fenced brokers whether a hung disk is the cause. Most fenced brokers do not respond, which other findings
+/// cover.
 async fn stuck_disks(admin: &Admin) -> Vec<Finding> {
     let Ok(Ok(endpoints)) = timeout(FENCED_TIMEOUT, admin.list_endpoints(true)).await else {
         return Vec::new();
@@ -118,6 +123,7 @@ async fn ask(admin: &Admin, id: NodeId) -> Result<Response> {
             .filter_map(|entry| entry.value.as_deref())
             .flat_map(str::lines)
     };
+
     let own = || Subject::new(Kind::Broker, id);
     let mut response = Response::default();
     if entries.iter().any(|entry| entry.name == reports::findings::BROKER_CONFIG) {
@@ -132,12 +138,15 @@ async fn ask(admin: &Admin, id: NodeId) -> Result<Response> {
         let of_cluster = |line| Finding::new(Subject::cluster(), Code::Unclassified, line);
         response.findings.extend(lines(health_keys::CLUSTER).map(of_cluster));
     }
+
+    // A notice that a finding already states is left out.
     for notice in lines(health_keys::NOTICES) {
         let cause = Finding::new(own(), Code::Unclassified, notice).cause;
         if response.findings.iter().all(|finding| finding.cause != cause) {
             response.notes.push(format!("broker {id}: {notice}"));
         }
     }
+
     for dir in admin.describe_log_dirs(id).await? {
         // Apache Kafka has no health reports, so check its log directories here.
         if entries.is_empty() && !dir.error.is_none() {
@@ -156,24 +165,28 @@ impl Status {
         // Several brokers report a problem of the cluster in the same words. The first to see it knows when it began.
         reported.sort_by_cached_key(|finding| (finding.sentence(), finding.since_ms));
         reported.dedup_by_key(|finding| finding.sentence());
+
+        // The partition counts are computed here from the metadata. The brokers' own findings only say since when.
         let (of_partitions, reported): (Vec<_>, Vec<_>) = reported
             .into_iter()
             .partition(|finding| matches!(finding.code, Code::NoLeader | Code::UnderReplicated));
-        let date = |mut finding: Finding| {
+        let with_start_time = |mut finding: Finding| {
             let same = of_partitions.iter().filter(|known| known.code == finding.code);
             finding.since_ms = same.filter_map(|known| known.since_ms).min();
             finding
         };
+
         let mut all = Vec::new();
         match (&self.cluster.alive, &self.cluster.quorum) {
             (Some(alive), Some(quorum)) => {
-                // A disk that hangs is the cause of the others.
+                // A hung disk is the cause of the other findings, so it comes first, and its broker is not also
+                // reported as away.
                 let (stuck, reported): (Vec<_>, Vec<_>) =
                     reported.into_iter().partition(|finding| finding.code == Code::DiskStuck);
                 let mut absent = absent_brokers(&self.cluster, alive);
                 absent.retain(|away| stuck.iter().all(|disk| disk.subject != away.subject));
                 all.extend(stuck);
-                all.extend(partitions(&self.cluster).map(date));
+                all.extend(partitions(&self.cluster).map(with_start_time));
                 all.extend(reported);
                 all.extend(absent);
                 all.extend(lagging_controllers(quorum));
@@ -188,14 +201,16 @@ impl Status {
                 all.extend(reported);
             }
         }
+
         self.is_cluster_healthy = Some(!all.iter().any(Finding::makes_cluster_unhealthy));
         self.report.findings = all;
     }
 }
 
 fn partitions(cluster: &ClusterState) -> impl Iterator<Item = Finding> {
-    let leaderless = cluster.partitions().filter(|one| one.leader.is_none()).count();
-    let lacking = cluster.partitions().filter(|one| one.isr.len() < one.replicas.len()).count();
+    let leaderless = cluster.partitions().filter(|partition| partition.leader.is_none()).count();
+    let lacking =
+        cluster.partitions().filter(|partition| partition.isr.len() < partition.replicas.len()).count();
     let counts =
         [(leaderless, Code::NoLeader, "have no leader"), (lacking, Code::UnderReplicated, "lack replicas")];
     let finding =
@@ -204,7 +219,8 @@ fn partitions(cluster: &ClusterState) -> impl Iterator<Item = Finding> {
 }
 
 fn absent_brokers(cluster: &ClusterState, alive: &BTreeSet<NodeId>) -> Vec<Finding> {
-    let replicas = BTreeSet::from_iter(cluster.partitions().flat_map(|one| one.replicas.iter().copied()));
+    let replicas =
+        BTreeSet::from_iter(cluster.partitions().flat_map(|partition| partition.replicas.iter().copied()));
     let away =
         |id| Finding::new(Subject::new(Kind::Broker, id), Code::BrokerAway, format!("broker {id} is away"));
     replicas.difference(alive).map(away).collect()
@@ -212,10 +228,10 @@ fn absent_brokers(cluster: &ClusterState, alive: &BTreeSet<NodeId>) -> Vec<Findi
 
 fn lagging_controllers(quorum: &QuorumDescription) -> Vec<Finding> {
     // The leader reports its current time as its own last fetch time.
-    let leader = quorum.voters.iter().find(|one| one.id == quorum.leader);
-    let Some(now_ms) = leader.and_then(|one| one.last_fetch_ms) else { return Vec::new() };
+    let leader = quorum.voters.iter().find(|voter| voter.id == quorum.leader);
+    let Some(now_ms) = leader.and_then(|voter| voter.last_fetch_ms) else { return Vec::new() };
     let mut all = Vec::new();
-    for voter in quorum.voters.iter().filter(|one| one.id != quorum.leader) {
+    for voter in quorum.voters.iter().filter(|voter| voter.id != quorum.leader) {
         if voter.last_fetch_ms.is_none_or(|at_ms| now_ms - at_ms > FETCH_TIMEOUT_MS) {
             let cause = format!("controller {} does not follow", voter.id);
             let mut finding =

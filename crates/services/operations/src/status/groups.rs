@@ -1,4 +1,4 @@
-//! The warnings about consumer groups. They belong to applications, so none is a problem of the cluster.
+//! The warnings about consumer groups. Groups belong to applications, so no such warning is a problem of the cluster.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -15,7 +15,7 @@ use crate::{Result, Session, groups, records, time};
 const STALLED_MS: i64 = 5 * 60_000;
 /// The next record is read for this many groups that seem stalled: first those with members, and then those with the most lag.
 const GROUPS_MAX: usize = 20;
-/// The groups that one finding names.
+/// The most groups that one finding names.
 const NAMES_MAX: usize = 3;
 /// How long the next records of a group may take.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -23,7 +23,7 @@ const DELETED_SINK_REMEDY: &str = "A deleted sink keeps its offsets there. Creat
 
 /// The groups with a warning, by name.
 #[derive(Default)]
-pub(super) struct Warned(BTreeMap<String, Warning>);
+pub(super) struct GroupWarnings(BTreeMap<String, Warning>);
 
 struct Warning {
     findings: Vec<Finding>,
@@ -31,7 +31,7 @@ struct Warning {
     is_idle: bool,
 }
 
-impl Warned {
+impl GroupWarnings {
     fn add(&mut self, group: &Group, backlog: Backlog, finding: Finding) {
         let new = || Warning { findings: Vec::new(), backlog, is_idle: groups::is_empty(group) };
         self.0.entry(group.listing.group_id.clone()).or_insert_with(new).findings.push(finding);
@@ -64,30 +64,36 @@ fn idle_groups(mut by_lag: Vec<(String, Backlog)>) -> Finding {
     Finding::new(subject, Code::GroupsIdle, sentences.join(" "))
 }
 
-pub(super) async fn check(session: &Session) -> Result<Warned> {
+pub(super) async fn check(session: &Session) -> Result<GroupWarnings> {
     let admin = session.admin().await?;
     let mut all = groups::with_assignments(admin).await?;
     all.retain(|group| !groups::is_internal(group));
-    let mut warned = Warned::default();
+    let mut warnings = GroupWarnings::default();
     let partitions = Vec::from_iter(all.iter().flat_map(|group| group.offsets.keys().chain(&group.assigned)));
     if partitions.is_empty() {
-        return Ok(warned);
+        return Ok(warnings);
     }
+
     let mut topics = groups::topics_of(admin, partitions).await?;
     let mut lagging = Vec::new();
     for group in &all {
         let backlog: Backlog = group.backlogs(&topics).into_values().sum();
         if group.offsets.is_empty() && backlog.uncommitted > 0 {
             let cause = format!("It has never committed. Its lag is at most {}.", backlog.uncommitted);
-            warned.add(group, backlog, finding(group, Code::NotChecked, cause));
+            warnings.add(group, backlog, finding(group, Code::NotChecked, cause));
         }
         for cause in
             (Backlog { deleted: backlog.deleted, ahead: backlog.ahead, ..Backlog::default() }).warnings()
         {
-            warned.add(group, backlog, finding(group, Code::GroupOutOfRange, cause));
+            warnings.add(group, backlog, finding(group, Code::GroupOutOfRange, cause));
         }
-        lagging.extend((backlog.lag > 0).then_some((group, backlog)));
+        if backlog.lag > 0 {
+            lagging.push((group, backlog));
+        }
     }
+
+    // Only groups whose offsets are older than the stall limit are candidates. The next records of the most important
+    // ones are read to confirm it.
     let behind =
         std::collections::BTreeSet::from_iter(lagging.iter().flat_map(|(group, _)| group.topic_names()));
     topics.retain(|name, _| behind.contains(name));
@@ -100,20 +106,24 @@ pub(super) async fn check(session: &Session) -> Result<Warned> {
         .iter()
         .map(|(group, backlog)| stalled(session, group, backlog.lag, old_positions(group, &topics, &recent)));
     for ((group, backlog), finding) in lagging.iter().zip(join_all(Vec::from_iter(reads)).await) {
-        finding.into_iter().for_each(|finding| warned.add(group, *backlog, finding));
+        if let Some(finding) = finding {
+            warnings.add(group, *backlog, finding);
+        }
     }
+
     for (group, backlog) in others {
-        // The offsets after its commit may be only transaction markers, of which each partition has few in a row.
+        // These groups' records were not read. A lag of up to one offset per partition may be only transaction
+        // markers.
         if backlog.lag > group.offsets.len() as i64 {
             let cause = format!(
                 "It has a lag of {}. Its next offset is over {} minutes old.",
                 backlog.lag,
                 STALLED_MS / 60_000
             );
-            warned.add(group, backlog, finding(group, Code::GroupStalled, cause));
+            warnings.add(group, backlog, finding(group, Code::GroupStalled, cause));
         }
     }
-    Ok(warned)
+    Ok(warnings)
 }
 
 fn finding(group: &Group, code: Code, cause: impl std::fmt::Display) -> Finding {
@@ -146,12 +156,14 @@ async fn stalled(
         Ok(Err(error)) => return Some(finding(group, Code::NotChecked, error)),
         _ => return Some(finding(group, Code::NotChecked, "Its next records could not be read in time.")),
     };
+
     let (oldest_ms, partition) = unread
         .iter()
         .filter_map(|(partition, next)| Some((next.as_ref()?.timestamp, partition)))
         .filter(|(timestamp, _)| *timestamp >= 0)
         .min()?;
     let age_ms = Some(time::now_ms() - oldest_ms).filter(|age_ms| *age_ms >= STALLED_MS)?;
+
     let is_idle = groups::is_empty(group);
     let cause = format!(
         "It has {}a lag of {lag}. Its next record, {partition}@{}, is {} minutes old.",

@@ -9,13 +9,15 @@ use crate::{Error, ErrorKind, Result, Service, Session, connectors, queries};
 
 const SERVICES: [Service; 2] = [Service::Connect, Service::Sql];
 
-/// Merges the reports of all servers. A service is unchecked only if none of its servers responds: each knows the work of all.
+/// Merges the reports of all servers. A service is unchecked only if none of its servers responds, because each server
+/// knows the work of all.
 pub(super) async fn pipelines(session: &Session, services: Services) -> Report {
     let mut merged = Report::default();
     let responses = match services {
         Services::Named => ask_named(session).await,
         Services::Discovered => ask_discovered(session).await,
     };
+
     let mut checked = Vec::new();
     let mut failures = Vec::new();
     for (service, response) in responses {
@@ -27,6 +29,7 @@ pub(super) async fn pipelines(session: &Session, services: Services) -> Report {
             Err(error) => failures.push((service, error)),
         }
     }
+
     for (service, error) in failures {
         // On a standby, the source cluster does the service's work.
         if !checked.contains(&service) && !error.message.contains(ON_STANDBY) {

@@ -1,10 +1,12 @@
-//! The findings about transactions that stay open. One is a problem if it holds back a part of a pipeline.
+//! The findings about transactions that stay open. Such a transaction is a problem if it holds back a part of a
+//! pipeline.
 
 use reports::findings::{Code, Finding, Kind, PATIENCE_MS, Report, Subject};
 
 use crate::cluster::Transaction;
 
-/// `pipelines` has the parts that may read its partitions.
+/// Returns a finding if the transaction has been open for long. `pipelines` has the parts that may read its
+/// partitions.
 pub(super) fn finding(transaction: &Transaction, pipelines: &Report, now_ms: i64) -> Option<Finding> {
     let age_ms = transaction.age_ms.filter(|age_ms| *age_ms >= PATIENCE_MS)?;
     let topics = transaction.partitions.iter().filter_map(|partition| Some(partition.rsplit_once('-')?.0));
@@ -51,7 +53,7 @@ mod tests {
                 age_ms: Some(age_ms),
                 partitions: vec![partition.to_owned()],
             };
-            let found = finding(&transaction, &pipelines, 0).map(|one| (one.code, one.stale.len()));
+            let found = finding(&transaction, &pipelines, 0).map(|found| (found.code, found.stale.len()));
             assert_eq!(found, expected, "{partition} {age_ms}");
         }
     }

@@ -19,7 +19,7 @@ const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "retenti
 /// # Errors
 /// The topic is internal.
 pub fn check_not_internal(topic: &str) -> Result<()> {
-    // Those of Confluent's examples, Strimzi and Debezium.
+    // The prefixes that Confluent's examples, Strimzi and Debezium give Connect's topics.
     const PREFIXES: [&str; 4] = ["docker-connect-", "_connect-", "connect-cluster-", "my_connect_"];
     service_runtime::topic_log::check_not_internal(topic)
         .map_err(|error| Error::invalid(error.to_string()))?;

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::{Layout, Role};
 
-/// Leader counts this close to the average are left alone.
+/// Leader counts within this fraction of the average are left alone.
 const TOLERANCE: f64 = 0.05;
 
 pub(super) fn even_out(layout: &mut Layout) {
@@ -20,11 +20,14 @@ pub(super) fn even_out(layout: &mut Layout) {
             leaders.weights[leader] += leaders.weight(partition);
         }
     }
+
     let mean = active.iter().map(|broker| leaders.led[*broker].len()).sum::<usize>() as f64
         / active.len().max(1) as f64;
     if active.iter().all(|broker| (leaders.led[*broker].len() as f64 - mean).abs() <= TOLERANCE * mean) {
         return;
     }
+
+    // The broker with the most leaders gives one away, until no broker can.
     let mut givers = active.clone();
     while let Some(position) = (0..givers.len()).max_by_key(|position| leaders.led[givers[*position]].len()) {
         match leaders.path(givers[position], mean) {
@@ -36,19 +39,21 @@ pub(super) fn even_out(layout: &mut Layout) {
 
 struct Leaders<'a> {
     layout: &'a mut Layout,
-    /// The partitions that each broker leads, and the sum of their weights.
+    /// The partitions that each broker leads.
     led: Vec<BTreeSet<usize>>,
+    /// The sum of the weights of the partitions that each broker leads.
     weights: Vec<f64>,
 }
 
 impl Leaders<'_> {
-    /// Size stands in for traffic where there is none.
+    /// The load of leading a partition: its traffic, with its size standing in where there is no traffic.
     fn weight(&self, partition: usize) -> f64 {
         let partition = &self.layout.partitions[partition];
         partition.traffic as f64 + partition.bytes as f64 / 1e6
     }
 
-    /// A short chain of transfers from `start` to a broker that leads at least two fewer, listed from its end.
+    /// Finds, by breadth-first search, a short chain of transfers from `start` to a broker that leads at least two
+    /// partitions fewer. The chain is listed from its end.
     fn path(&self, start: usize, mean: f64) -> Option<Vec<usize>> {
         let mut previous = vec![None; self.led.len()];
         let (mut queue, mut lowest) = (VecDeque::from([start]), start);
@@ -70,7 +75,7 @@ impl Leaders<'_> {
         is_lower(lowest).then(|| std::iter::successors(Some(lowest), |broker| previous[*broker]).collect())
     }
 
-    /// Transfers the leadership that best evens out the traffic of the two.
+    /// Transfers one leadership between two brokers, choosing the partition that best evens out their traffic.
     fn transfer(&mut self, from: usize, to: usize) {
         let gain = |partition: &usize| {
             self.weight(*partition) * (self.weights[from] - self.weights[to] - self.weight(*partition))
@@ -80,6 +85,7 @@ impl Leaders<'_> {
             .copied()
             .filter(|partition| self.layout.partitions[*partition].replicas.contains(&to));
         let partition = shared.max_by(|a, b| gain(a).total_cmp(&gain(b))).expect("the path has this hop");
+
         self.layout.partitions[partition].replicas.sort_by_key(|broker| *broker != to);
         self.led[from].remove(&partition);
         self.led[to].insert(partition);

@@ -10,27 +10,31 @@ use super::{Layout, Partition, Role};
 type Load = [f64; 3];
 
 const WEIGHTS: Load = [1.0, 0.25, 0.25];
-/// A broker this close to the average needs no move. Traffic is a short sample, so it is less exact.
+/// For each dimension of [`Load`], how far from the average a broker may be without a move. Traffic is a short sample,
+/// so it is less exact.
 const TOLERANCES: Load = [0.05, 0.2, 0.1];
 /// Differences well below these amounts are not worth a move, even if the cluster is almost empty.
 const FLOORS: Load = [1_048_576.0, 1_048_576.0, 1.0];
 /// Smaller gains are rounding errors.
 const MIN_GAIN: f64 = 1e-7;
-/// The replicas of each of two brokers that are considered for a swap.
+/// How many replicas of each of two brokers are considered for a swap.
 const SWAP_SAMPLE: usize = 48;
-/// The brokers that are considered for a swap.
+/// How many other brokers are considered for a swap.
 const SWAP_PARTNERS: usize = 3;
 
 pub(super) struct Placement<'a> {
     layout: &'a mut Layout,
+    /// The replicas of each partition before planning.
     original: Vec<Vec<usize>>,
     active: Vec<usize>,
-    /// Of one replica of each partition.
+    /// The load of one replica of each partition.
     sizes: Vec<Load>,
+    /// The load of each broker.
     loads: Vec<Load>,
+    /// The partitions that have a replica on each broker.
     hosted: Vec<BTreeSet<usize>>,
-    /// The replicas of each topic on each broker.
-    of_topic: HashMap<(usize, usize), i64>,
+    /// The number of replicas, by topic and broker.
+    topic_counts: HashMap<(usize, usize), i64>,
 }
 
 impl<'a> Placement<'a> {
@@ -45,21 +49,22 @@ impl<'a> Placement<'a> {
         let sizes = layout
             .partitions
             .iter()
-            .map(|partition| std::array::from_fn(|at| raw(partition)[at] / scale[at]));
+            .map(|partition| std::array::from_fn(|axis| raw(partition)[axis] / scale[axis]));
+
         let mut placement = Self {
             original: layout.partitions.iter().map(|partition| partition.replicas.clone()).collect(),
             active,
             sizes: sizes.collect(),
             loads: vec![Load::default(); layout.brokers.len()],
             hosted: vec![BTreeSet::new(); layout.brokers.len()],
-            of_topic: HashMap::new(),
+            topic_counts: HashMap::new(),
             layout,
         };
+
         for partition in 0..placement.original.len() {
-            placement.original[partition]
-                .clone()
-                .into_iter()
-                .for_each(|broker| placement.count(partition, broker, 1));
+            for broker in placement.original[partition].clone() {
+                placement.count(partition, broker, 1);
+            }
         }
         placement
     }
@@ -123,7 +128,8 @@ impl<'a> Placement<'a> {
         }
     }
 
-    /// The load that exceeds its tolerance by the largest factor, and whether it is above the average.
+    /// Finds the load that exceeds its tolerance by the largest factor. Returns its broker, its dimension, and whether
+    /// it is above the average.
     fn worst(&self, stuck: &BTreeSet<(usize, usize)>) -> Option<(usize, usize, bool)> {
         let mut worst = (1.0, None);
         for (dimension, tolerance) in TOLERANCES.into_iter().enumerate() {
@@ -139,7 +145,8 @@ impl<'a> Placement<'a> {
         worst.1
     }
 
-    /// Takes one step between a broker and one on the other side of the average. Returns whether there was one.
+    /// Moves or swaps one replica between `broker` and a broker on the other side of the average. Returns whether such
+    /// a step was found.
     fn improve(&mut self, broker: usize, dimension: usize, is_above: bool) -> bool {
         let distance = |other: usize| {
             (self.loads[broker][dimension] - self.loads[other][dimension]) * if is_above { 1.0 } else { -1.0 }
@@ -149,27 +156,30 @@ impl<'a> Placement<'a> {
         partners.sort_by(|a, b| distance(*b).total_cmp(&distance(*a)));
         let pairs =
             || partners.iter().map(|other| if is_above { (broker, *other) } else { (*other, broker) });
+
         if let Some((partition, from, to)) =
             pairs().find_map(|(from, to)| Some((self.best_move(from, to, dimension)?, from, to)))
         {
             self.shift(partition, from, to);
             return true;
         }
+
+        // No single move helps, so try a swap, within a rack first.
         let in_same_rack =
             pairs().filter(|(from, to)| self.layout.brokers[*from].rack == self.layout.brokers[*to].rack);
         let mut swappable = in_same_rack.take(SWAP_PARTNERS).chain(pairs().take(SWAP_PARTNERS));
         let swap = swappable.find_map(|(from, to)| Some((self.best_swap(from, to, dimension)?, from, to)));
-        swap.map(|((given, taken), from, to)| {
-            self.shift(given, from, to);
-            self.shift(taken, to, from);
-        })
-        .is_some()
+        let Some(((given, taken), from, to)) = swap else { return false };
+        self.shift(given, from, to);
+        self.shift(taken, to, from);
+        true
     }
 
     fn best_move(&self, from: usize, to: usize, dimension: usize) -> Option<usize> {
         let scored = self.movable(from, to).filter_map(|partition| {
             let gain = self.gain(self.sizes[partition], from, to, dimension)?;
-            // A replica that moves anyway costs nothing more, and a topic should be spread too.
+            // A replica that moves anyway costs no further copy, and is preferred. So is one whose move spreads its
+            // topic more evenly.
             let is_free = !self.original[partition].contains(&from) || self.original[partition].contains(&to);
             let spreads = self.topic_count(partition, from) > self.topic_count(partition, to) + 1;
             // Moving whole replica sets would split the cluster into groups that cannot take over from each other.
@@ -195,7 +205,7 @@ impl<'a> Placement<'a> {
             .iter()
             .flat_map(|given| taken.iter().map(move |taken| (*given, *taken)))
             .filter_map(|(given, taken)| {
-                let net = std::array::from_fn(|at| self.sizes[given][at] - self.sizes[taken][at]);
+                let net = std::array::from_fn(|axis| self.sizes[given][axis] - self.sizes[taken][axis]);
                 Some(((given, taken), self.gain(net, from, to, dimension)?))
             });
         scored.max_by(|a, b| a.1.total_cmp(&b.1)).map(|(pair, _)| pair)
@@ -203,7 +213,8 @@ impl<'a> Placement<'a> {
 
     /// How much the cost falls if `size` moves, provided that this also narrows the gap in `dimension`.
     fn gain(&self, size: Load, from: usize, to: usize, dimension: usize) -> Option<f64> {
-        let gap: Load = std::array::from_fn(|at| self.loads[from][at] - self.loads[to][at] - size[at]);
+        let gap: Load =
+            std::array::from_fn(|axis| self.loads[from][axis] - self.loads[to][axis] - size[axis]);
         Some(dot(size, gap)).filter(|gain| *gain > MIN_GAIN && size[dimension] * gap[dimension] > MIN_GAIN)
     }
 
@@ -216,7 +227,8 @@ impl<'a> Placement<'a> {
         })
     }
 
-    /// The broker for another replica: in a rack with the fewest, and then the least loaded.
+    /// Chooses the broker for another replica: one in a rack with the fewest replicas of the partition, and among
+    /// those the least loaded.
     fn best_broker(&self, partition: usize) -> Option<usize> {
         let key = |to: &usize| {
             let load = dot(self.loads[*to], self.sizes[partition]);
@@ -229,7 +241,7 @@ impl<'a> Placement<'a> {
         free.map(|to| (*to, key(to))).min_by(|a, b| compare(a.1, b.1)).map(|(to, _)| to)
     }
 
-    /// The partition's replicas in a broker's rack, except for those that must leave.
+    /// Counts the partition's replicas in a broker's rack, except for those on draining brokers.
     fn in_rack(&self, partition: usize, broker: usize) -> usize {
         let brokers = self.replicas(partition).iter().map(|other| self.layout.brokers[*other]);
         brokers
@@ -247,7 +259,7 @@ impl<'a> Placement<'a> {
     }
 
     fn topic_count(&self, partition: usize, broker: usize) -> i64 {
-        self.of_topic.get(&(self.layout.partitions[partition].topic, broker)).copied().unwrap_or(0)
+        self.topic_counts.get(&(self.layout.partitions[partition].topic, broker)).copied().unwrap_or(0)
     }
 
     fn shift(&mut self, partition: usize, from: usize, to: usize) {
@@ -263,10 +275,12 @@ impl<'a> Placement<'a> {
         self.count(partition, to, 1);
     }
 
+    /// Updates the totals of a broker that gains (`change` is 1) or loses (-1) a replica.
     fn count(&mut self, partition: usize, broker: usize, change: i64) {
-        self.loads[broker] =
-            std::array::from_fn(|at| self.loads[broker][at] + change as f64 * self.sizes[partition][at]);
-        *self.of_topic.entry((self.layout.partitions[partition].topic, broker)).or_default() += change;
+        self.loads[broker] = std::array::from_fn(|axis| {
+            self.loads[broker][axis] + change as f64 * self.sizes[partition][axis]
+        });
+        *self.topic_counts.entry((self.layout.partitions[partition].topic, broker)).or_default() += change;
         if change > 0 {
             self.hosted[broker].insert(partition);
         } else {

@@ -99,7 +99,8 @@ fn no_target_drops_a_replica_overfills_a_directory_or_hides_an_obstacle() {
                     .collect()
             })
             .collect();
-        let partitions: Vec<_> = assigned.iter().map(|one| (&one[..], random.below(100) as u64)).collect();
+        let partitions: Vec<_> =
+            assigned.iter().map(|replicas| (&replicas[..], random.below(100) as u64)).collect();
         let mut survey = survey(&brokers, &partitions);
         for (partition, assigned) in survey.partitions.iter_mut().zip(&assigned) {
             partition.lost.extend(assigned[1..].iter().filter(|_| random.below(6) == 0));
@@ -118,7 +119,8 @@ fn no_target_drops_a_replica_overfills_a_directory_or_hides_an_obstacle() {
                 brokers[*broker].0 == Role::Draining
                     || survey.partitions[index].lost.contains(broker) && !is_recreated(*broker)
             });
-            let is_listed = target.obstacles.iter().any(|one| one.starts_with(&format!("t-{index} ")));
+            let is_listed =
+                target.obstacles.iter().any(|obstacle| obstacle.starts_with(&format!("t-{index} ")));
             assert_eq!(is_unfinished, is_listed, "t-{index}: {survey:?}");
         }
         for ((broker, path), bytes) in used {

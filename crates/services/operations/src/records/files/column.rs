@@ -12,12 +12,12 @@ const MISSING: [&str; 5] = ["NA", "N/A", "#N/A", "NULL", "\\N"];
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DecimalMark {
     Point,
-    /// Semicolons separate the cells, but no number has a comma.
+    /// Either a point or a comma: semicolons separate the cells, but no number has a comma.
     Either,
     Comma,
 }
 
-/// What becomes of a column's cells. An empty one is always null.
+/// What becomes of a column's cells. An empty cell is always null.
 #[derive(Clone, Copy)]
 pub(super) enum Conversion {
     Text,
@@ -39,10 +39,10 @@ impl Conversion {
 
 pub(super) struct Column<'a> {
     pub(super) name: &'a str,
-    /// What the numbers of the cells count.
+    /// What the numbers in `cells` count, such as `line` or `row`.
     pub(super) unit: &'a str,
     pub(super) mark: DecimalMark,
-    /// Those that are not empty.
+    /// The cells that are not empty, each with the number of its row.
     pub(super) cells: Vec<(usize, &'a str)>,
 }
 
@@ -87,7 +87,7 @@ impl Column<'_> {
         self.is_number(cell) && !has_prefix && !is_alphanumeric
     }
 
-    /// Where decimals may have commas, a point may separate thousands.
+    /// Whether a point in this column might separate thousands, as it can where decimals may have commas.
     fn has_ambiguous_points(&self) -> bool {
         match self.mark {
             DecimalMark::Point => false,
@@ -117,7 +117,8 @@ impl Column<'_> {
         if cells().all(|cell| boolean(cell).is_some()) { Conversion::Literal } else { Conversion::Text }
     }
 
-    /// The topic's values are no schema, so the cells decide where they differ.
+    /// Converts a column to the type that the topic's values give it. Those values are no schema, so if a cell does
+    /// not fit, the cells decide.
     fn like_sample(&self, kind: ColumnType, notes: &mut Vec<String>) -> Conversion {
         let is_ambiguous = self.has_ambiguous_points();
         let other = if kind == ColumnType::Boolean {
@@ -144,6 +145,7 @@ impl Column<'_> {
         {
             return Err(Error::invalid(format!("{other} does not fit the --column-type of '{name}'")));
         }
+
         let (doubtful, meaning) = match kind {
             ColumnType::Date => (self.find(|cell| self.is_number(cell)), "days since 1970"),
             ColumnType::Timestamp(places) => (
@@ -155,6 +157,7 @@ impl Column<'_> {
             }
             _ => return Ok(()),
         };
+
         let Some(cell) = doubtful else { return Ok(()) };
         if kind == ColumnType::Number && self.mark == DecimalMark::Comma {
             return Err(Error::invalid(format!(
@@ -189,7 +192,7 @@ fn boolean(cell: &str) -> Option<String> {
     Some(cell.trim().to_lowercase()).filter(|word| word == "true" || word == "false")
 }
 
-/// Like [`number`], but it may have a plus sign, leading zeros and an exponent.
+/// Like [`number`], but the cell may have a plus sign, leading zeros and an exponent.
 fn any_number(cell: &str, decimal_comma: bool) -> Option<String> {
     let (digits, exponent) = cell.trim().split_at(cell.trim().find(['e', 'E']).unwrap_or(cell.trim().len()));
     let (sign, digits) =

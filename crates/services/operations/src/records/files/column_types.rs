@@ -13,7 +13,7 @@ pub(super) enum ColumnType {
     Text,
     Number,
     Boolean,
-    /// Text. A number could count days from any date.
+    /// A date, written as text. A number is doubtful, because it could count days from any date.
     Date,
     /// Text, or a number since the epoch in a unit with this many decimal places of a second.
     Timestamp(u32),
@@ -36,7 +36,7 @@ pub struct ColumnTypes {
     of_sample: BTreeMap<String, ColumnType>,
 }
 
-/// Names match as those of a schema's fields do.
+/// Normalizes a name, so that columns match regardless of case and underscores, as a schema's fields do.
 fn fold(name: &str) -> String {
     name.trim().replace('_', "").to_lowercase()
 }
@@ -57,13 +57,14 @@ impl ColumnTypes {
         Ok(())
     }
 
+    /// Takes column types from the topic's value schema, or else from its JSON values.
     pub(super) fn add_schema(&mut self, destination: &mut Destination<'_>) {
         // An unclear encoding is reported for the first record that needs it.
         let candidates = destination
             .encoder(false, Default::default())
             .into_iter()
             .flat_map(|encoder| &encoder.candidates);
-        let types = candidates.filter_map(|one| Some(&one.schema()?.record_type));
+        let types = candidates.filter_map(|candidate| Some(&candidate.schema()?.record_type));
         for (own, field) in types.flat_map(|own| own.fields().into_iter().map(move |field| (own, field))) {
             let kind = match field.kind {
                 SqlType::String | SqlType::Bytes => ColumnType::Text,
@@ -77,6 +78,7 @@ impl ColumnTypes {
             };
             self.of_schema.entry(fold(&field.name)).or_insert(kind);
         }
+
         if self.of_schema.is_empty() {
             self.add_values(destination);
         }

@@ -26,6 +26,7 @@ pub(super) fn of_export(
     {
         destination.note("An export is written with its own bytes, so the chosen formats have no effect.");
     }
+
     let (mut importer, mut records, mut count) = (Importer::default(), Vec::new(), None);
     for (index, (_, text)) in lines.iter().enumerate() {
         let line: Json =
@@ -38,10 +39,11 @@ pub(super) fn of_export(
             .max(line["partitions"].as_u64().and_then(|count| u16::try_from(count).ok()).map(usize::from));
         records.push(record);
     }
+
     let source = source_partitioning(&records, count, destination);
     importer.check(destination)?;
     let times = merge_times(&records);
-    // Nothing is registered for a file that is refused.
+    // The records are admitted once before the schemas are registered, so that a refused file registers nothing.
     if importer.has_schemas() && !destination.options.is_dry_run {
         admit(destination, records.iter().cloned(), &source, at)?;
         importer.register(destination, &mut records)?;
@@ -49,12 +51,13 @@ pub(super) fn of_export(
     Ok(in_order(admit(destination, records.into_iter(), &source, at)?, times))
 }
 
-/// If a key is in several partitions, returns times by which to merge those. They never fall within a partition.
+/// If a key is in several partitions, returns a time for each record by which to merge the partitions. The times never
+/// decrease within a partition.
 fn merge_times(records: &[Record]) -> Option<Vec<Option<i64>>> {
-    let (mut homes, mut latest) = (HashMap::new(), HashMap::new());
+    let (mut first_partitions, mut latest) = (HashMap::new(), HashMap::new());
     let is_split = records.iter().any(|record| {
         record.key.is_some()
-            && *homes.entry(record.key.as_deref()).or_insert(record.partition) != record.partition
+            && *first_partitions.entry(record.key.as_deref()).or_insert(record.partition) != record.partition
     });
     let time = |record: &Record| {
         let time = latest.entry(record.partition).or_insert(record.timestamp);
@@ -84,6 +87,7 @@ pub(super) fn admit_printed(
     }
     let source = &*source.get_or_insert_with(|| source_partitioning(&records, None, destination));
     let times = merge_times(&records);
+
     let mut admit = |mut record: Record| {
         record.timestamp = record.timestamp.filter(|_| destination.options.timestamps.is_some());
         // A key may have been edited, so its partition counts only if the topic has or would have put it there.
@@ -93,13 +97,15 @@ pub(super) fn admit_printed(
                 destination.check_outline(&record);
                 return destination.admit(record);
             }
-            // Keys that were placed by hand have no other evidence.
+            // If no hash explains the source and the topic has no keys, the record's own partition is the only
+            // evidence, and is kept.
             if own.has_keys() || source.partitioner.is_some() {
                 record.partition = None;
             }
         }
         destination.admit_copy(record, source)
     };
+
     let admitted = records
         .into_iter()
         .enumerate()
@@ -120,7 +126,8 @@ fn admit(
         .collect()
 }
 
-/// Without the source's number of partitions, it is the destination's if the keys agree, or else the least possible.
+/// Infers how the records' source topic was partitioned. If its number of partitions is unknown, it is taken to be the
+/// destination's if the keys agree, or else the least possible.
 fn source_partitioning(
     records: &[Record],
     count: Option<usize>,
@@ -139,6 +146,7 @@ fn source_partitioning(
     }
 }
 
+/// Parses a line of `consume -o json` into a record, and encodes its key and value for the destination.
 pub(super) fn parse_envelope(destination: &mut Destination<'_>, line: &[u8]) -> Result<Record> {
     let invalid = || Error::invalid("it is not a record as `consume -o json` prints it");
     let text = std::str::from_utf8(line).map_err(|_| invalid())?;
@@ -146,6 +154,7 @@ pub(super) fn parse_envelope(destination: &mut Destination<'_>, line: &[u8]) -> 
     let raw = |name: &str| members.iter().find(|(own, _)| own == name).map(|(_, raw)| raw.get());
     let field =
         |name: &str| raw(name).and_then(|raw| serde_json::from_str::<Json>(raw).ok()).unwrap_or_default();
+
     let mut record = Record::new(destination.topic.clone());
     record.partition =
         field("partition").as_i64().and_then(|index| i32::try_from(index).ok()).map(Into::into);
@@ -160,6 +169,7 @@ pub(super) fn parse_envelope(destination: &mut Destination<'_>, line: &[u8]) -> 
             value: value.transpose()?,
         });
     }
+
     for is_key in [true, false] {
         let about = |name: &str| field(&format!("{}_{name}", part_name(is_key)));
         let (json, format) = (

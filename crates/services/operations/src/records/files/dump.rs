@@ -36,6 +36,7 @@ pub(super) fn parse(destination: &mut Destination<'_>, line: &[u8]) -> Result<Re
         Some(_) => Bytes::copy_from_slice(text.as_bytes()),
         None => text.chars().map(|letter| letter as u8).collect(),
     };
+
     let members = formats::codec::json::members(&text).map_err(|_| invalid())?;
     let raw = |name: &str| members.iter().find(|(own, _)| own == name).map(|(_, raw)| raw.get());
     if let Some(error) = raw("key_error").or(raw("payload_error")) {
@@ -47,6 +48,7 @@ pub(super) fn parse(destination: &mut Destination<'_>, line: &[u8]) -> Result<Re
     if value.is_none() && !is_consumed {
         return Err(invalid());
     }
+
     let mut record = Record::new(destination.topic.clone());
     record.partition = raw("partition").and_then(|index| index.parse::<i32>().ok()).map(Into::into);
     record.timestamp =
@@ -56,6 +58,7 @@ pub(super) fn parse(destination: &mut Destination<'_>, line: &[u8]) -> Result<Re
         let value = if value.is_null() { None } else { Some(value.as_str().ok_or_else(invalid)?) };
         record.headers.push(RecordHeader { key: bytes_of(name), value: value.map(bytes_of) });
     }
+
     for (is_key, json) in [(true, raw("key")), (false, value)] {
         let Some(json) = json.filter(|json| *json != "null") else { continue };
         let string = serde_json::from_str::<String>(json).ok();

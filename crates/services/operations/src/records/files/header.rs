@@ -5,7 +5,8 @@ use spreadsheets::Row;
 use super::column::number;
 use crate::{Error, Result};
 
-/// Returns the index of the header. `chosen` is its number, which `unit` counts.
+/// Returns the index of the header in `rows`. `chosen` is the line or row number that the user gave, and `unit` names
+/// it in errors.
 pub(super) fn find(rows: &[Row], chosen: Option<usize>, unit: &str) -> Result<usize> {
     if let Some(chosen) = chosen {
         let index = rows.iter().position(|(number, _)| *number == chosen);
@@ -13,7 +14,7 @@ pub(super) fn find(rows: &[Row], chosen: Option<usize>, unit: &str) -> Result<us
             .ok_or_else(|| Error::invalid(format!("{unit} {chosen} is empty, so it is not the header")));
     }
     let index = spreadsheets::header(rows);
-    // Years may head columns, but hardly the first.
+    // A number in the first cell suggests data. Numbers such as years may head other columns, but hardly the first.
     if let [(row, names), _, ..] = &rows[index..]
         && let Some(cell) = names.first().filter(|name| number(name, true).is_some())
     {

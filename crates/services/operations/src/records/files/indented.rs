@@ -41,11 +41,13 @@ impl IndentedJson {
         if !may_end && (REPARSED_BYTES_MAX..2 * self.parsed_bytes).contains(&self.pending_bytes) {
             return Vec::new();
         }
+
         let mut text = Vec::with_capacity(self.pending_bytes);
         for (_, line) in &self.pending {
             text.extend_from_slice(line);
             text.push(b'\n');
         }
+
         let mut items = Vec::new();
         while let Some(&(number, _)) = self.pending.front() {
             match next_value(&text[text.len() - self.pending_bytes..]) {
@@ -84,7 +86,7 @@ enum Parsed {
     Invalid,
 }
 
-/// `text` ends with a line break.
+/// Parses the first JSON value of `text`, which ends with a line break.
 fn next_value(text: &[u8]) -> Parsed {
     let mut values = serde_json::Deserializer::from_slice(text).into_iter::<&RawValue>();
     let value = match values.next() {
@@ -95,7 +97,8 @@ fn next_value(text: &[u8]) -> Parsed {
     };
     let end = values.byte_offset();
     let spaces = text[end..].iter().take_while(|byte| b" \t".contains(byte)).count();
-    // Concatenated files have `}{`. Other text makes it a line of a log, such as `[1] started`.
+    // A value may be followed at once by the next, as in concatenated files. Any other text after it makes the line a
+    // log line, such as `[1] started`.
     let length = match text.get(end + spaces) {
         Some(b'\n') => end + spaces + 1,
         Some(b'{' | b'[') if value.contains('\n') => end + spaces,

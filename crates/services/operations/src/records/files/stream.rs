@@ -21,9 +21,10 @@ enum Framing {
 pub struct Stream {
     key_field: Option<String>,
     framing: Framing,
-    /// `None` before the first item.
+    /// The import, which is created when the first item shows the input's form.
     import: Option<Import>,
-    /// The lines of an export. Its schemas are registered in the order of their ids, which takes all of them.
+    /// The lines of an export, held until the input ends, because its schemas are registered in the order of their
+    /// ids.
     held: Vec<Item>,
     held_bytes: usize,
 }
@@ -55,10 +56,12 @@ impl Stream {
             };
             self.import = Some(Import::new(form, self.key_field.take(), "line".to_owned()));
         }
+
         let Some(import) = &mut self.import else { return Ok(Vec::new()) };
         if import.form != Form::Export {
             return import.records(destination, &items);
         }
+
         self.held_bytes += items.iter().map(|(_, item)| item.len()).sum::<usize>();
         check_size(self.held_bytes)?;
         self.held.extend(items);

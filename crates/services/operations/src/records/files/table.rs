@@ -18,13 +18,14 @@ pub(super) fn csv(text: &str, chosen: Option<u8>, options: &Options) -> Result<C
         _ => (None, text, 0),
     };
     let text = if text.contains('\n') { text.replace("\r\n", "\n") } else { text.replace('\r', "\n") };
+
     let mut doubt = None;
     let separator =
         chosen.or(named).map_or_else(|| unambiguous_separator(&text), Ok).unwrap_or_else(|error| {
             doubt = Some(format!("In the file, {error}. The first was used; --separator chooses another."));
             spreadsheets::separator(&text)
         });
-    // An unclosed quote swallows the rest of the file, and this marker with it.
+    // A NUL is appended as a last record. An unclosed quote swallows the rest of the file, and so this marker too.
     let text = format!("{text}\n\0");
     let mut rows: Vec<_> = records(&text, separator)
         .map(|record| (record.position().map_or(0, |at| line_of(&text, at)) + lines_before, record))
@@ -37,6 +38,7 @@ pub(super) fn csv(text: &str, chosen: Option<u8>, options: &Options) -> Result<C
     }
     check_quotes(&text, separator)
         .map_err(|(line, error)| Error::invalid(format!("line {}: {error}", line + lines_before)))?;
+
     let blank: Vec<_> =
         rows.extract_if(.., |(_, record)| record.iter().all(|cell| cell.trim().is_empty())).collect();
     let mut trimmed: Vec<Row> = rows
@@ -53,6 +55,7 @@ pub(super) fn csv(text: &str, chosen: Option<u8>, options: &Options) -> Result<C
             names.len()
         )));
     }
+
     // Within the table, a row of separators is a record of nulls.
     let table = rows.get(header).zip(rows.last()).map_or(0..0, |(first, last)| first.0..last.0);
     trimmed.extend(
@@ -62,18 +65,20 @@ pub(super) fn csv(text: &str, chosen: Option<u8>, options: &Options) -> Result<C
             .map(|(line, _)| (*line, Vec::new())),
     );
     trimmed.sort_by_key(|(line, _)| *line);
+
     let mut contents = objects(trimmed, "line", separator == b';', options)?;
     contents.notes.extend(doubt);
     Ok(contents)
 }
 
-/// The reader's position is before the empty lines that it skips.
+/// Returns the line on which a record begins. The CSV reader's position is before the empty lines that it skips.
 fn line_of(text: &str, at: &csv::Position) -> usize {
     at.line() as usize
         + text.as_bytes()[at.byte() as usize..].iter().take_while(|byte| **byte == b'\n').count()
 }
 
-/// A column is numeric or boolean if all its cells are, unless it has a type. An empty cell is null.
+/// Turns the rows below the header into JSON objects. A column without a given type is numeric or boolean if all its
+/// cells are. An empty cell is null.
 pub(super) fn objects(
     rows: Vec<Row>,
     unit: &'static str,
@@ -86,6 +91,7 @@ pub(super) fn objects(
     else {
         return Err(Error::invalid("the table has no rows below its header"));
     };
+
     let name = |(index, name): (usize, &String)| {
         if name.trim().is_empty() { format!("column_{}", index + 1) } else { name.trim().to_owned() }
     };
@@ -105,6 +111,7 @@ pub(super) fn objects(
         )));
     }
     types.check_names(&names)?;
+
     let mut notes = Vec::new();
     if !titles.is_empty() {
         notes.push(format!("The header is {unit} {header_number}; the text above it was skipped. --header-row chooses another."));
@@ -125,6 +132,7 @@ pub(super) fn objects(
     if let Some((number, _)) = rows.last().filter(|(_, cells)| is_total(cells)) {
         notes.push(format!("The {unit} {number} looks like a total, and becomes a record too."));
     }
+
     let mark = if !decimal_comma {
         DecimalMark::Point
     } else if rows
@@ -142,11 +150,13 @@ pub(super) fn objects(
         let column = Column { name, unit, mark, cells: cells.filter(|(_, cell)| !cell.is_empty()).collect() };
         conversions.push(column.conversion(types.get(name), &mut notes)?);
     }
-    // A margin beside the table has neither a name nor cells.
+
+    // An empty column beside the table, with neither a name nor cells, is left out.
     let is_used = Vec::from_iter(header.iter().enumerate().map(|(index, name)| {
         !name.trim().is_empty()
             || rows.iter().any(|(_, cells)| cells.get(index).is_some_and(|cell| !cell.is_empty()))
     }));
+
     let names: Vec<String> = names.into_iter().map(|name| Json::from(name).to_string()).collect();
     let object = |(number, cells): &Row| {
         let columns = names.iter().zip(&conversions).enumerate().filter(|(index, _)| is_used[*index]);
