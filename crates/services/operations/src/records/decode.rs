@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use client::{ConsumerRecord, RecordHeader};
 use protocol::coordinator_record::CoordinatorLog;
 
-use super::format::{check_json, hex, is_printable, looks_like_float};
+use super::format::{check_json, is_printable, looks_like_float};
 use super::frame::{Frame, Parts};
 use super::registry::{SchemaDecoder, Typed};
 use super::sample::Sample;
@@ -186,10 +186,10 @@ impl Decoder {
         length: usize,
     ) -> Option<Decoded<'a>> {
         let (bytes, chosen) = (record.part(is_key)?, self.formats[usize::from(!is_key)]);
-        let hex = || Decoded::new(Format::Hex, hex(&bytes[..bytes.len().min(length)]));
+        let as_hex = || Decoded::new(Format::Hex, hex::encode(&bytes[..bytes.len().min(length)]));
         let plain = |format: Format| {
             if format == Format::Hex {
-                Ok(hex())
+                Ok(as_hex())
             } else {
                 format.print(bytes).map(|text| Decoded::new(format, text))
             }
@@ -205,13 +205,13 @@ impl Decoder {
                 (_, Format::Text) if matches!(bytes.trim_ascii_start(), [b'{' | b'[', ..]) => {
                     plain(Format::Json).or_else(|_| plain(Format::Text))
                 }
-                (Some(Format::Hex), Format::Int32 | Format::Int64) => Ok(hex()),
+                (Some(Format::Hex), Format::Int32 | Format::Int64) => Ok(as_hex()),
                 (_, own) => plain(own),
             },
             Format::Integer | Format::Int64 => plain(Format::integer_of(bytes.len()).unwrap_or(chosen)),
             _ => plain(chosen),
         };
-        Some(decoded.unwrap_or_else(|error| Decoded { error: Some(error.message), ..hex() }))
+        Some(decoded.unwrap_or_else(|error| Decoded { error: Some(error.message), ..as_hex() }))
     }
 
     /// Decodes a key or value with its schema. Returns `None` for data that has no schema.
@@ -286,6 +286,6 @@ pub fn header_value(header: &RecordHeader) -> Option<(Format, Cow<'_, str>)> {
         format if format == Format::Text || is_numeric && format != Format::Hex => {
             (format, format.print(bytes).ok()?)
         }
-        _ => (Format::Hex, format!("0x{}", hex(bytes)).into()),
+        _ => (Format::Hex, format!("0x{}", hex::encode(bytes)).into()),
     })
 }

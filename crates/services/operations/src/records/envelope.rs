@@ -6,7 +6,6 @@ use client::ConsumerRecord;
 use serde_json::{Value as Json, json};
 
 use super::decode::header_value;
-use super::format::hex;
 use super::frame::part_name;
 use super::{Decoded, Decoder, Format, Parts};
 
@@ -21,7 +20,7 @@ pub fn line(decoder: &mut Decoder, record: &ConsumerRecord) -> String {
     let [key, value] = [true, false].map(|is_key| {
         let Some(found) = decoder.decode(record, is_key) else { return "null".to_owned() };
         let exact = record.part(is_key).filter(|_| found.is_lossy());
-        let found = exact.map_or(found, |bytes| Decoded::new(Format::Hex, hex(bytes)));
+        let found = exact.map_or(found, |bytes| Decoded::new(Format::Hex, hex::encode(bytes)));
 
         let mut add =
             |name: &str, value: Json| _ = write!(encodings, r#","{}_{name}":{value}"#, part_name(is_key));

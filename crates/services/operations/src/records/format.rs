@@ -1,7 +1,6 @@
 //! The formats of keys and values that need no schema.
 
 use std::borrow::Cow;
-use std::fmt::Write;
 use std::str::FromStr;
 
 use base64::Engine;
@@ -115,7 +114,7 @@ impl Format {
             }
             Self::Float => format!("{:?}", f32::from_be_bytes(bytes.try_into().map_err(width)?)).into(),
             Self::Double => format!("{:?}", f64::from_be_bytes(bytes.try_into().map_err(width)?)).into(),
-            Self::Hex => hex(bytes).into(),
+            Self::Hex => hex::encode(bytes).into(),
             Self::Base64 => BASE64.encode(bytes).into(),
             Self::Text | Self::Auto | Self::Registry => String::from_utf8_lossy(bytes),
         })
@@ -173,15 +172,8 @@ pub(super) fn looks_like_float(bytes: &[u8]) -> bool {
     number.is_ok_and(|number| (1e-9..1e15).contains(&number.abs()))
 }
 
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
+/// Parses hexadecimal digits, which may follow `0x` and have white space between them.
 fn parse_hex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.trim_start_matches("0x").chars().filter(|digit| !digit.is_whitespace());
-    let digits = digits.map(|digit| digit.to_digit(16)).collect::<Option<Vec<_>>>()?;
-    digits.chunks(2).map(|pair| Some((pair[0] * 16 + pair.get(1)?) as u8)).collect()
+    let digits = text.trim_start_matches("0x").replace(char::is_whitespace, "");
+    hex::decode(digits).ok()
 }
