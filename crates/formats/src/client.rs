@@ -13,6 +13,7 @@ use schema::{Definition, Reference, Schema};
 use serde_json::{Value as Json, json};
 use wire::schema_id::SchemaId;
 
+use crate::codec::SchemaError;
 use crate::codec::wire_format::Prepared;
 use crate::{Error, Result};
 use transport::Transport;
@@ -40,7 +41,7 @@ impl RegisteredSchema {
         id: i32,
         definition: Definition,
         references: Vec<(String, String)>,
-    ) -> Result<Arc<Self>, String> {
+    ) -> Result<Arc<Self>, SchemaError> {
         let parsed = Schema::parse(definition.kind, &definition.schema, &references)
             .map_err(|error| error.to_string())?;
         Ok(Arc::new(Self { id, definition, references, codec: Prepared::new(Arc::new(parsed)) }))

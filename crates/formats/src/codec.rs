@@ -17,6 +17,18 @@ pub(crate) mod protobuf_plain;
 pub mod resolution;
 pub mod wire_format;
 
+use crate::data::{CastError, TimeError};
+
+crate::message_error! {
+    /// A schema that cannot be parsed, compiled or mapped to a SQL type, or a SQL type that no schema can express.
+    pub struct SchemaError;
+}
+
+crate::message_error! {
+    /// Data that cannot be decoded, or a value that cannot be encoded, with its schema.
+    pub struct CodecError from SchemaError, CastError, TimeError;
+}
+
 /// How Protobuf represents a null.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Nulls {

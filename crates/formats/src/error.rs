@@ -1,5 +1,7 @@
 //! Errors of serialization, deserialization and registry requests.
 
+use crate::codec::{CodecError, SchemaError};
+
 /// The result of a serde or of a registry request.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -21,5 +23,17 @@ pub enum Error {
 impl From<String> for Error {
     fn from(message: String) -> Self {
         Self::Invalid(message)
+    }
+}
+
+impl From<CodecError> for Error {
+    fn from(error: CodecError) -> Self {
+        Self::Invalid(error.into())
+    }
+}
+
+impl From<SchemaError> for Error {
+    fn from(error: SchemaError) -> Self {
+        Self::Invalid(error.into())
     }
 }

@@ -13,6 +13,7 @@ pub mod data;
 mod error;
 #[doc(hidden)]
 pub mod interruption;
+mod message_error;
 #[doc(hidden)]
 pub mod plain;
 pub mod regex;

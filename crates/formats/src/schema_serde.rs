@@ -11,6 +11,7 @@ use serde_json::value::RawValue;
 use wire::record::RecordHeaders;
 use wire::schema_id::Part;
 
+use crate::codec::CodecError;
 use crate::codec::json;
 use crate::codec::wire_format::{Written, infer};
 use crate::data::decimal::Decimal;
@@ -122,7 +123,7 @@ impl SchemaSerde {
 }
 
 /// Refuses a field or a fraction that the schema would drop. `text` is valid JSON.
-pub(crate) fn check_lossless(text: &str, kind: &SqlType) -> Result<(), String> {
+pub(crate) fn check_lossless(text: &str, kind: &SqlType) -> Result<(), CodecError> {
     let (members, bare) = (|| json::members(text).unwrap_or_default(), text.trim_matches('"'));
     let fits = match kind {
         SqlType::Struct(fields) => {
@@ -151,5 +152,5 @@ pub(crate) fn check_lossless(text: &str, kind: &SqlType) -> Result<(), String> {
         SqlType::String => !text.starts_with(['{', '[']),
         _ => true,
     };
-    if fits { Ok(()) } else { Err(format!("{text:.60} does not fit {kind}")) }
+    if fits { Ok(()) } else { Err(CodecError::new(format!("{text:.60} does not fit {kind}"))) }
 }

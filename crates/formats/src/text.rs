@@ -31,7 +31,7 @@ pub fn encode(schema: &RegisteredSchema, text: &str) -> Result<Bytes> {
         }
         Schema::Json(root, named) => {
             let validator = codec.validator.get_or_init(|| Validator::new(root, named));
-            validator.as_ref().map_err(String::clone)?.validate(&parsed)?;
+            validator.as_ref().map_err(Clone::clone)?.validate(&parsed)?;
             out.extend(text.trim().bytes());
         }
     }

@@ -107,7 +107,7 @@ pub fn shop(arguments: &[String]) -> ExitCode {
 fn run_prompt(arguments: &[String]) -> Result<bool, CommandError> {
     let mut arguments = arguments.to_vec();
     let connection = commands::SqlConnection::take(&mut arguments);
-    let arguments = Arguments::parse(&arguments).map_err(UsageError::Sql)?;
+    let arguments = Arguments::parse(&arguments).map_err(|error| UsageError::Sql(error.into()))?;
     let server =
         connection.server(arguments.server.clone()).map_err(|error| UsageError::Sql(error.message))?;
     with_server(server, false, async |server: &str| prompt::run(arguments, server).await)

@@ -62,12 +62,17 @@ ottla sql --file FILE              run the statements in a file and exit
     --profile NAME, --sql-url URL  choose the server as other commands do
     --define NAME=VALUE            set a variable, ${NAME} in statements";
 
+formats::message_error! {
+    /// Arguments that `ottla sql` does not accept.
+    pub struct UsageError;
+}
+
 impl Arguments {
     /// Parses the arguments after `ottla sql`.
     ///
     /// # Errors
     /// A usage error to print.
-    pub fn parse(arguments: &[String]) -> std::result::Result<Self, String> {
+    pub fn parse(arguments: &[String]) -> std::result::Result<Self, UsageError> {
         let (mut parsed, mut rest, mut login) = (Self::default(), arguments.iter(), [None, None]);
         while let Some(argument) = rest.next() {
             let mut value = || rest.next().cloned().ok_or_else(|| format!("{argument} needs a value"));
@@ -91,21 +96,21 @@ impl Arguments {
                     parsed.variables.insert(name.to_owned(), value.to_owned());
                 }
                 flag if flag.starts_with('-') => {
-                    return Err(format!("unknown option '{flag}' of ottla sql\n\n{USAGE}"));
+                    return Err(UsageError::new(format!("unknown option '{flag}' of ottla sql\n\n{USAGE}")));
                 }
                 url if parsed.server.is_none() => parsed.server = Some(url.to_owned()),
-                extra => return Err(format!("unexpected argument '{extra}'\n\n{USAGE}")),
+                extra => return Err(UsageError::new(format!("unexpected argument '{extra}'\n\n{USAGE}"))),
             }
         }
         if parsed.output.is_file() && parsed.execute.is_none() {
-            return Err("--output CSV and PARQUET need --execute or --file".to_owned());
+            return Err(UsageError::new("--output CSV and PARQUET need --execute or --file"));
         }
         match (login.map(|part| part.as_deref().map(http_server::encode_segment)), &mut parsed.server) {
             ([None, None], _) => {}
             ([Some(user), Some(password)], Some(url)) => {
                 url.insert_str(url.find("://").map_or(0, |at| at + 3), &format!("{user}:{password}@"))
             }
-            _ => return Err("--user needs --password and the server's URL".to_owned()),
+            _ => return Err(UsageError::new("--user needs --password and the server's URL")),
         }
         Ok(parsed)
     }

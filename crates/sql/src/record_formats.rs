@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 pub(crate) use envelopes::{DeleteMarker, Envelopes};
 pub(crate) use formats::codec::Nulls;
-use formats::codec::{avro, json_schema, protobuf};
+use formats::codec::{CodecError, avro, json_schema, protobuf};
 use registry::Kind;
 use schema_registry::{Bare, Readers, Registered, SchemasRef};
 
@@ -186,13 +186,13 @@ pub(crate) trait Codec: Send + Sync {
     }
 
     /// Serializes the values; `None` is a null key or value.
-    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String>;
+    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, CodecError>;
 
     /// Deserializes the values. The data of a consumed record passes through [`prefixed`] first.
-    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String>;
+    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, CodecError>;
 
     /// Returns the data with the schema id of `header` in front of it, if the format has schema ids.
-    fn add_prefix(&self, data: &Bytes, _header: &[u8]) -> Result<Bytes, String> {
+    fn add_prefix(&self, data: &Bytes, _header: &[u8]) -> Result<Bytes, CodecError> {
         Ok(data.clone())
     }
 
@@ -202,13 +202,13 @@ pub(crate) trait Codec: Send + Sync {
     }
 
     /// Like `write`, for a result that is freed soon; see [`crate::data::slab`].
-    fn write_transient(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
+    fn write_transient(&self, values: &[Value]) -> Result<Option<Bytes>, CodecError> {
         self.write(values)
     }
 
     /// Like `read`, into the start of `values`, whose further entries may remain. A column that is not `used` is checked, but its entry
     /// may stay as it was, or null if there was none.
-    fn read_used(&self, bytes: &Bytes, _used: &[bool], values: &mut Vec<Value>) -> Result<(), String> {
+    fn read_used(&self, bytes: &Bytes, _used: &[bool], values: &mut Vec<Value>) -> Result<(), CodecError> {
         self.read(bytes).map(|read| *values = read)
     }
 
@@ -235,7 +235,7 @@ pub(crate) fn prefixed<'a>(
     codec: &dyn Codec,
     data: &'a Bytes,
     header: Option<&[u8]>,
-) -> Result<Cow<'a, Bytes>, String> {
+) -> Result<Cow<'a, Bytes>, CodecError> {
     match header {
         Some(header) => codec.add_prefix(data, header).map(Cow::Owned),
         None => Ok(Cow::Borrowed(data)),
@@ -328,11 +328,11 @@ pub(crate) fn codec(
 struct Nothing;
 
 impl Codec for Nothing {
-    fn write(&self, _: &[Value]) -> Result<Option<Bytes>, String> {
+    fn write(&self, _: &[Value]) -> Result<Option<Bytes>, CodecError> {
         Ok(None)
     }
 
-    fn read(&self, _: &Bytes) -> Result<Vec<Value>, String> {
+    fn read(&self, _: &Bytes) -> Result<Vec<Value>, CodecError> {
         Ok(Vec::new())
     }
 

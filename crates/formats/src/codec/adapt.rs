@@ -1,5 +1,6 @@
 //! Converts values between a schema's type and the type of a reader or writer.
 
+use crate::codec::{CodecError, SchemaError};
 use crate::data::cast::cast;
 use crate::data::loss::Loss;
 use crate::data::types::{Field, SqlType};
@@ -17,10 +18,10 @@ fn units_per_milli(kind: &SqlType) -> Option<i64> {
     }
 }
 
-pub(super) fn to_float(number: f64) -> Result<f32, String> {
+pub(super) fn to_float(number: f64) -> Result<f32, CodecError> {
     Some(number as f32)
         .filter(|float| float.is_finite() == number.is_finite())
-        .ok_or_else(|| format!("{number:e} is out of range for float"))
+        .ok_or_else(|| CodecError::new(format!("{number:e} is out of range for float")))
 }
 
 /// The type without its recursive fields.
@@ -63,7 +64,7 @@ pub fn fits(ours: &SqlType, theirs: &SqlType) -> bool {
 }
 
 /// Converts a value between a column's type and a schema's type. Fields match by name, case-insensitively.
-pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, String> {
+pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, CodecError> {
     if from == to || value.is_null() {
         return Ok(value.clone());
     }
@@ -81,7 +82,7 @@ pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, Strin
                 .as_i64()
                 .and_then(|millis| millis.checked_mul(units))
                 .map(Value::Bigint)
-                .ok_or_else(|| format!("the time is out of range for {to}")),
+                .ok_or_else(|| CodecError::new(format!("the time is out of range for {to}"))),
             _ => adapt(value, from, &SqlType::Bigint),
         };
     }
@@ -101,14 +102,18 @@ pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, Strin
         }
         (Value::Map(entries), SqlType::Map(k1, v1), SqlType::Map(k2, v2)) => {
             let entry = |(key, value): &(Value, Value)| Ok((adapt(key, k1, k2)?, adapt(value, v1, v2)?));
-            entries.iter().map(entry).collect::<Result<Vec<_>, String>>().map(|all| Value::Map(all.into()))
+            entries
+                .iter()
+                .map(entry)
+                .collect::<Result<Vec<_>, CodecError>>()
+                .map(|all| Value::Map(all.into()))
         }
         (_, SqlType::Named(name), _) | (_, _, SqlType::Named(name)) => {
-            Err(format!("{name} has no type in SQL"))
+            Err(CodecError::new(format!("{name} has no type in SQL")))
         }
         (Value::Bigint(number), _, SqlType::Integer) => i32::try_from(*number)
             .map(Value::Integer)
-            .map_err(|_| format!("{number} is out of range for INTEGER")),
+            .map_err(|_| CodecError::new(format!("{number} is out of range for INTEGER"))),
         (Value::Integer(number), _, SqlType::Date) => Ok(Value::Date(*number)),
         (Value::Integer(number), _, SqlType::Time) => Ok(Value::Time(*number)),
         (Value::Bigint(number), _, SqlType::Timestamp) => Ok(Value::Timestamp(*number)),
@@ -143,9 +148,9 @@ pub fn spelled_as(ours: &SqlType, theirs: &SqlType) -> SqlType {
 }
 
 /// Refuses a type with a recursive field, for readers that must not omit it.
-pub fn check_finite(kind: &SqlType) -> Result<(), String> {
+pub fn check_finite(kind: &SqlType) -> Result<(), SchemaError> {
     match kind {
-        SqlType::Named(name) => Err(format!("{name} is not supported")),
+        SqlType::Named(name) => Err(SchemaError::new(format!("{name} is not supported"))),
         SqlType::Array(inner) | SqlType::Map(_, inner) => check_finite(inner),
         SqlType::Struct(fields) => fields.iter().try_for_each(|field| check_finite(&field.kind)),
         _ => Ok(()),

@@ -10,6 +10,7 @@ use serde_json::{Value as Json, json};
 
 use super::expansion_limit::Expansion;
 use crate::codec::json::read_value;
+use crate::codec::{CodecError, SchemaError};
 use crate::data::decimal::Decimal;
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
@@ -35,9 +36,11 @@ pub fn names(schema: &Schema) -> Names {
     all
 }
 
-pub(super) fn target<'a>(schema: &'a Schema, names: &'a Names) -> Result<&'a Schema, String> {
+pub(super) fn target<'a>(schema: &'a Schema, names: &'a Names) -> Result<&'a Schema, SchemaError> {
     match schema {
-        Schema::Ref { name } => names.get(name).ok_or_else(|| format!("the type {name:?} is unknown")),
+        Schema::Ref { name } => {
+            names.get(name).ok_or_else(|| SchemaError::new(format!("the type {name:?} is unknown")))
+        }
         other => Ok(other),
     }
 }
@@ -66,18 +69,18 @@ pub(super) fn branch_name(schema: &Schema) -> String {
     )
 }
 
-pub fn infer(schema: &Schema, names: &Names) -> Result<SqlType, String> {
+pub fn infer(schema: &Schema, names: &Names) -> Result<SqlType, SchemaError> {
     expand(schema, names, &mut Expansion::default())
 }
 
 /// Like [`infer`], for `adapt`, which converts the units of times.
-pub(super) fn infer_with_units(schema: &Schema, names: &Names) -> Result<SqlType, String> {
+pub(super) fn infer_with_units(schema: &Schema, names: &Names) -> Result<SqlType, SchemaError> {
     let mut expansion = Expansion::default();
     expansion.keeps_units = true;
     expand(schema, names, &mut expansion)
 }
 
-fn expand(schema: &Schema, names: &Names, expansion: &mut Expansion) -> Result<SqlType, String> {
+fn expand(schema: &Schema, names: &Names, expansion: &mut Expansion) -> Result<SqlType, SchemaError> {
     match schema {
         Schema::TimeMicros | Schema::TimestampMicros | Schema::LocalTimestampMicros
             if expansion.keeps_units =>
@@ -98,8 +101,8 @@ fn expand(schema: &Schema, names: &Names, expansion: &mut Expansion) -> Result<S
 fn sql_type(
     schema: &Schema,
     names: &Names,
-    infer: &mut dyn FnMut(&Schema) -> Result<SqlType, String>,
-) -> Result<SqlType, String> {
+    infer: &mut dyn FnMut(&Schema) -> Result<SqlType, SchemaError>,
+) -> Result<SqlType, SchemaError> {
     Ok(match schema {
         Schema::Boolean => SqlType::Boolean,
         Schema::Int => SqlType::Integer,
@@ -125,20 +128,20 @@ fn sql_type(
         Schema::Map(map) => SqlType::map(SqlType::String, infer(&map.types)?),
         Schema::Union(union) => {
             let branch = |one| Ok(Field { name: branch_name(one), kind: infer(one)? });
-            let mut fields = branches(union).map(branch).collect::<Result<Vec<_>, String>>()?;
+            let mut fields = branches(union).map(branch).collect::<Result<Vec<_>, SchemaError>>()?;
             if fields.len() == 1 { fields.remove(0).kind } else { SqlType::Struct(fields.into()) }
         }
         Schema::Record(record) => {
             let field = |field: &apache_avro::schema::RecordField| {
                 Ok(Field { name: field.name.clone(), kind: infer(&field.schema)? })
             };
-            SqlType::Struct(record.fields.iter().map(field).collect::<Result<Vec<_>, String>>()?.into())
+            SqlType::Struct(record.fields.iter().map(field).collect::<Result<Vec<_>, SchemaError>>()?.into())
         }
         other => SqlType::Named(format!("Avro's {}", branch_name(other))),
     })
 }
 
-fn take_long(bytes: &mut Bytes) -> Result<i64, String> {
+fn take_long(bytes: &mut Bytes) -> Result<i64, CodecError> {
     let (mut number, mut shift) = (0_u64, 0);
     loop {
         let byte = bytes.try_get_u8().map_err(|error| error.to_string())?;
@@ -148,7 +151,7 @@ fn take_long(bytes: &mut Bytes) -> Result<i64, String> {
             return Ok((number >> 1) as i64 ^ -((number & 1) as i64));
         }
         if shift > 63 {
-            return Err("a number that does not end".to_owned());
+            return Err(CodecError::new("a number that does not end"));
         }
     }
 }
@@ -162,10 +165,10 @@ fn put_long(out: &mut Vec<u8>, number: i64) {
     out.push(rest as u8);
 }
 
-fn take_bytes(bytes: &mut Bytes) -> Result<Bytes, String> {
+fn take_bytes(bytes: &mut Bytes) -> Result<Bytes, CodecError> {
     let length = usize::try_from(take_long(bytes)?).map_err(|error| error.to_string())?;
     if length > bytes.len() {
-        return Err("data that is cut off".to_owned());
+        return Err(CodecError::new("data that is cut off"));
     }
     Ok(bytes.split_to(length))
 }
@@ -188,7 +191,7 @@ pub(crate) fn add_length(data: Bytes, schema: &Schema) -> Bytes {
 }
 
 /// Converts a whole record from Avro's encoding to the form of Confluent's serializers.
-pub(crate) fn remove_length(record: Bytes, schema: &Schema) -> Result<Bytes, String> {
+pub(crate) fn remove_length(record: Bytes, schema: &Schema) -> Result<Bytes, CodecError> {
     if !is_unframed(schema) {
         return Ok(record);
     }
@@ -207,8 +210,8 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 /// Decodes the blocks of an array or map.
 fn take_blocks<T>(
     bytes: &mut Bytes,
-    one: impl Fn(&mut Bytes) -> Result<T, String>,
-) -> Result<Vec<T>, String> {
+    one: impl Fn(&mut Bytes) -> Result<T, CodecError>,
+) -> Result<Vec<T>, CodecError> {
     let mut all = Vec::new();
     loop {
         let count = take_long(bytes)?;
@@ -226,7 +229,7 @@ fn take_blocks<T>(
 
 const DEPTH_MAX: usize = 200;
 
-pub fn read(bytes: &mut Bytes, schema: &Schema, names: &Names) -> Result<Value, String> {
+pub fn read(bytes: &mut Bytes, schema: &Schema, names: &Names) -> Result<Value, CodecError> {
     // Nulls and empty records take no bytes, so the input's length alone does not bound the work.
     let budget = std::cell::Cell::new(100_000 + 16 * bytes.len());
     read_nested(bytes, schema, names, 0, &budget)
@@ -238,7 +241,7 @@ fn read_nested(
     names: &Names,
     depth: usize,
     budget: &std::cell::Cell<usize>,
-) -> Result<Value, String> {
+) -> Result<Value, CodecError> {
     let left = budget.get().checked_sub(1).filter(|_| depth < DEPTH_MAX);
     budget.set(left.ok_or("the record is nested too deeply or has too many values for its size")?);
     let read = |bytes: &mut Bytes, schema: &Schema, names: &Names| {
@@ -273,7 +276,7 @@ fn read_nested(
                     bytes.split_to(fixed.size)
                 }
                 apache_avro::schema::InnerDecimalSchema::Fixed(_) => {
-                    return Err("data that is cut off".to_owned());
+                    return Err(CodecError::new("data that is cut off"));
                 }
                 apache_avro::schema::InnerDecimalSchema::Bytes => take_bytes(bytes)?,
             };
@@ -318,19 +321,19 @@ fn read_nested(
             let fields = record.fields.iter().map(|field| read(bytes, &field.schema, names));
             Value::Struct(fields.collect::<Result<Vec<_>, _>>()?.into())
         }
-        other => return Err(format!("{other:?} cannot be read")),
+        other => return Err(CodecError::new(format!("{other:?} cannot be read"))),
     })
 }
 
 /// Encodes a value, which must have exactly the type that [`infer`] returns.
-pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -> Result<(), String> {
+pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -> Result<(), CodecError> {
     match (target(schema, names)?, value) {
         (Schema::Null, Value::Null) => {}
         (Schema::Union(union), Value::Struct(values)) if branches(union).count() > 1 => {
             let indexed = union.variants().iter().enumerate().filter(|(_, one)| !matches!(one, Schema::Null));
             let set: Vec<_> = indexed.zip(values.iter()).filter(|(_, value)| !value.is_null()).collect();
             let [((index, branch), value)] = set[..] else {
-                return Err("a union needs exactly one field that is not null".to_owned());
+                return Err(CodecError::new("a union needs exactly one field that is not null"));
             };
             put_long(out, index as i64);
             write(out, value, branch, names)?;
@@ -341,7 +344,7 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
             put_long(out, place as i64);
             write(out, value, &union.variants()[place], names)?;
         }
-        (_, Value::Null) => return Err("a null where none is allowed".to_owned()),
+        (_, Value::Null) => return Err(CodecError::new("a null where none is allowed")),
         (Schema::Boolean, Value::Boolean(truth)) => out.push(u8::from(*truth)),
         (Schema::Float, Value::Double(number)) => out.put_f32_le(super::adapt::to_float(*number)?),
         (Schema::Double, Value::Double(number)) => out.put_f64_le(*number),
@@ -406,7 +409,8 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
                     .map(|json| read_value(&json.to_string(), &infer(&field.schema, names)?))
                     .transpose()?;
                 let value = default.as_ref().unwrap_or(value);
-                write(out, value, &field.schema, names).map_err(|error| format!("{}: {error}", field.name))
+                write(out, value, &field.schema, names)
+                    .map_err(|error| CodecError::new(format!("{}: {error}", field.name)))
             })?;
         }
         (_, number) => {
@@ -417,7 +421,7 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
 }
 
 /// Returns the Avro schema of a SQL type, with ksqlDB's record names.
-pub fn define(kind: &SqlType, name: Option<&str>) -> Result<String, String> {
+pub fn define(kind: &SqlType, name: Option<&str>) -> Result<String, SchemaError> {
     let full = name.unwrap_or("io.confluent.ksql.avro_schemas.KsqlDataSourceSchema");
     let (namespace, name) = full.rsplit_once('.').unwrap_or(("", full));
     let mut schema = plain(kind, name)?;
@@ -429,11 +433,11 @@ pub fn define(kind: &SqlType, name: Option<&str>) -> Result<String, String> {
     Ok(schema.to_string())
 }
 
-fn nullable(kind: &SqlType, name: &str) -> Result<Json, String> {
+fn nullable(kind: &SqlType, name: &str) -> Result<Json, SchemaError> {
     Ok(json!(["null", plain(kind, name)?]))
 }
 
-fn plain(kind: &SqlType, name: &str) -> Result<Json, String> {
+fn plain(kind: &SqlType, name: &str) -> Result<Json, SchemaError> {
     Ok(match kind {
         SqlType::Boolean => "boolean".into(),
         SqlType::Integer => "int".into(),
@@ -464,13 +468,16 @@ fn plain(kind: &SqlType, name: &str) -> Result<Json, String> {
                 let valid = field.name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
                     && field.name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
                 if !valid {
-                    return Err(format!("Schema is not compatible with Avro: Illegal name: {}", field.name));
+                    return Err(SchemaError::new(format!(
+                        "Schema is not compatible with Avro: Illegal name: {}",
+                        field.name
+                    )));
                 }
                 let inner = nullable(&field.kind, &format!("{name}_{}", field.name))?;
                 Ok(json!({"name": field.name, "type": inner, "default": null}))
             };
-            json!({"type": "record", "name": name, "fields": fields.iter().map(field).collect::<Result<Vec<_>, String>>()?})
+            json!({"type": "record", "name": name, "fields": fields.iter().map(field).collect::<Result<Vec<_>, SchemaError>>()?})
         }
-        SqlType::Named(name) => return Err(format!("the type {name} is unknown")),
+        SqlType::Named(name) => return Err(SchemaError::new(format!("the type {name} is unknown"))),
     })
 }

@@ -6,6 +6,7 @@ use serde_json::{Value as Json, json};
 
 use super::avro::{Names, branches, infer, target};
 use super::json::to_json;
+use crate::codec::CodecError;
 use crate::data::decimal::Decimal;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
@@ -21,7 +22,7 @@ pub(super) fn label(schema: &Schema) -> String {
     )
 }
 
-pub(crate) fn print(value: &Value, schema: &Schema, names: &Names) -> Result<Json, String> {
+pub(crate) fn print(value: &Value, schema: &Schema, names: &Names) -> Result<Json, CodecError> {
     let latin1 = |bytes: &[u8]| Json::String(bytes.iter().copied().map(char::from).collect());
     match (target(schema, names)?, value) {
         (_, Value::Null) => Ok(Json::Null),
@@ -54,7 +55,7 @@ pub(crate) fn print(value: &Value, schema: &Schema, names: &Names) -> Result<Jso
             .map(|(key, value)| Ok((key.as_str().unwrap_or_default(), print(value, &map.types, names)?)))
             .collect(),
         (Schema::Float, Value::Double(number)) if number.is_finite() => {
-            format!("{:?}", *number as f32).parse().map_err(|_| "an invalid float".to_owned())
+            format!("{:?}", *number as f32).parse().map_err(|_| CodecError::new("an invalid float"))
         }
         (_, Value::Bytes(bytes)) => Ok(latin1(bytes)),
         (_, Value::Decimal(number)) => Ok(latin1(&number.unscaled.to_signed_bytes_be())),
@@ -62,8 +63,8 @@ pub(crate) fn print(value: &Value, schema: &Schema, names: &Names) -> Result<Jso
     }
 }
 
-pub(crate) fn parse(json: &Json, schema: &Schema, names: &Names) -> Result<Value, String> {
-    let mismatch = || format!("{json} is not a valid {}", label(schema));
+pub(crate) fn parse(json: &Json, schema: &Schema, names: &Names) -> Result<Value, CodecError> {
+    let mismatch = || CodecError::new(format!("{json} is not a valid {}", label(schema)));
     Ok(match (target(schema, names)?, json) {
         (Schema::Null | Schema::Union(_), Json::Null) => Value::Null,
         (Schema::Union(union), _) => {
@@ -71,10 +72,10 @@ pub(crate) fn parse(json: &Json, schema: &Schema, names: &Names) -> Result<Value
                 |branch| json.get(label(branch)).map_or(Ok(Value::Null), |inner| parse(inner, branch, names));
             let mut values = branches(union).map(branch).collect::<Result<Vec<_>, _>>()?;
             if values.iter().all(Value::is_null) {
-                return Err(format!(
+                return Err(CodecError::new(format!(
                     "a union's value names its type, as in {{\"{}\": {json}}}",
                     branches(union).next().map(label).unwrap_or_default()
-                ));
+                )));
             }
             if values.len() == 1 { values.remove(0) } else { Value::Struct(values.into()) }
         }
@@ -82,14 +83,14 @@ pub(crate) fn parse(json: &Json, schema: &Schema, names: &Names) -> Result<Value
             if let Some(name) =
                 given.keys().find(|name| record.fields.iter().all(|field| field.name != **name))
             {
-                return Err(format!("the schema has no field {name}"));
+                return Err(CodecError::new(format!("the schema has no field {name}")));
             }
             let values = record.fields.iter().map(|field| {
                 given
                     .get(&field.name)
-                    .ok_or_else(|| "it is missing".to_owned())
+                    .ok_or_else(|| CodecError::new("it is missing"))
                     .and_then(|value| parse(value, &field.schema, names))
-                    .map_err(|error| format!("field {}: {error}", field.name))
+                    .map_err(|error| CodecError::new(format!("field {}: {error}", field.name)))
             });
             Value::Struct(values.collect::<Result<_, _>>()?)
         }
@@ -100,7 +101,7 @@ pub(crate) fn parse(json: &Json, schema: &Schema, names: &Names) -> Result<Value
             entries
                 .iter()
                 .map(|(key, value)| Ok((Value::text(key), parse(value, &map.types, names)?)))
-                .collect::<Result<_, String>>()?,
+                .collect::<Result<_, CodecError>>()?,
         ),
         (schema, _) => scalar(json, &infer(schema, names)?).ok_or_else(mismatch)?,
     })

@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 use super::avro::{Names, branch_name, branches, entry, infer, target};
 use super::json::{Instants, floating, items, members, members_named, read_exactly, scalar_text, write_text};
 use super::protobuf_json::{write_all, write_scalar};
+use crate::codec::CodecError;
 use crate::data::time::{nanos_of_milli, show_timestamp, time_of_day, timestamp};
 use crate::data::value::Value;
 
@@ -55,7 +56,7 @@ pub(crate) fn print(
     schema: &Schema,
     names: &Names,
     instants: Instants,
-) -> Result<(), String> {
+) -> Result<(), CodecError> {
     let member = |out: &mut String, name: &str, value, schema| {
         write_text(out, name);
         out.push(':');
@@ -128,14 +129,16 @@ fn show_time(time: i64, schema: &Schema) -> Option<String> {
     }
 }
 
-fn parse_time(text: &str, schema: &Schema, digits: u32) -> Result<i64, String> {
+fn parse_time(text: &str, schema: &Schema, digits: u32) -> Result<i64, CodecError> {
     text.parse().or_else(|_| {
         let millis =
             if matches!(schema, Schema::TimeMicros) { time_of_day(text)?.into() } else { timestamp(text)? };
         let unit = 10_i128.pow(6 - digits);
         let nanos = nanos_of_milli(text).map(|nanos| i128::from(millis) * 1_000_000 + i128::from(nanos));
         let time = nanos.filter(|nanos| nanos % unit == 0).and_then(|nanos| (nanos / unit).try_into().ok());
-        time.ok_or_else(|| format!("{text:.60} does not fit the precision or range of its type"))
+        time.ok_or_else(|| {
+            CodecError::new(format!("{text:.60} does not fit the precision or range of its type"))
+        })
     })
 }
 
@@ -160,14 +163,14 @@ pub(crate) fn parse(
     names: &Names,
     unions: Unions,
     depth: usize,
-) -> Result<Value, String> {
+) -> Result<Value, CodecError> {
     if depth == DEPTH_MAX {
-        return Err("the value is nested too deeply".to_owned());
+        return Err(CodecError::new("the value is nested too deeply"));
     }
     let inner = |raw: &str, schema: &Schema| parse(raw, schema, names, unions, depth + 1);
     Ok(match target(schema, names)? {
         Schema::Null | Schema::Union(_) if raw == "null" => Value::Null,
-        _ if raw == "null" => return Err("it cannot be null or empty".to_owned()),
+        _ if raw == "null" => return Err(CodecError::new("it cannot be null or empty")),
         schema @ (Schema::Float | Schema::Double) => {
             let number = floating(&scalar_text(raw)?, matches!(schema, Schema::Float));
             Value::Double(number.ok_or_else(|| format!("{raw:.60} does not fit {}", branch_name(schema)))?)
@@ -198,7 +201,7 @@ pub(crate) fn parse(
             let given = members_named(raw, &Vec::from_iter(record.fields.iter().map(|field| &*field.name)))?;
             let values = record.fields.iter().zip(given).map(|(field, raw)| {
                 raw.map_or_else(|| default(field, names, depth + 1), |raw| inner(raw, &field.schema))
-                    .map_err(|error| format!("the field {}: {error}", field.name))
+                    .map_err(|error| CodecError::new(format!("the field {}: {error}", field.name)))
             });
             Value::Struct(values.collect::<Result<_, _>>()?)
         }
@@ -207,7 +210,7 @@ pub(crate) fn parse(
                 let key = inner(&Json::from(&*name).to_string(), keys).or_else(|_| inner(&name, keys))?;
                 Ok((key, inner(value.get(), values)?))
             });
-            Value::Map(entries.collect::<Result<_, String>>()?)
+            Value::Map(entries.collect::<Result<_, CodecError>>()?)
         }
         Schema::Array(array) => {
             Value::Array(items(raw)?.map(|item| inner(item, &array.items)).collect::<Result<_, _>>()?)
@@ -220,9 +223,9 @@ pub(crate) fn parse(
 }
 
 /// The value of a field that is left out. The default of a union has the type of its first branch.
-fn default(field: &RecordField, names: &Names, depth: usize) -> Result<Value, String> {
+fn default(field: &RecordField, names: &Names, depth: usize) -> Result<Value, CodecError> {
     if field.default.is_none() && !matches!(field.schema, Schema::Null | Schema::Union(_)) {
-        return Err("it is missing".to_owned());
+        return Err(CodecError::new("it is missing"));
     }
     let Some(json) = field.default.as_ref().filter(|json| !json.is_null()) else { return Ok(Value::Null) };
     let read = |schema| {

@@ -1,5 +1,6 @@
 //! Bounds the expansion of a schema's named types into an SQL type, which is a finite tree.
 
+use crate::codec::SchemaError;
 use crate::data::types::SqlType;
 
 const DEPTH_MAX: usize = 100;
@@ -21,14 +22,16 @@ impl Expansion {
     pub(super) fn enter(
         &mut self,
         name: Option<String>,
-        expand: impl FnOnce(&mut Self) -> Result<SqlType, String>,
-    ) -> Result<SqlType, String> {
+        expand: impl FnOnce(&mut Self) -> Result<SqlType, SchemaError>,
+    ) -> Result<SqlType, SchemaError> {
         if let Some(name) = name.as_ref().filter(|_| self.path.contains(&name)) {
             return Ok(SqlType::Named(format!("the recursive type {name}")));
         }
         self.types += 1;
         if self.path.len() >= DEPTH_MAX || self.types > TYPES_MAX {
-            return Err(format!("the schema expands to more than {DEPTH_MAX} levels or {TYPES_MAX} types"));
+            return Err(SchemaError::new(format!(
+                "the schema expands to more than {DEPTH_MAX} levels or {TYPES_MAX} types"
+            )));
         }
         self.path.push(name);
         let expanded = expand(self);

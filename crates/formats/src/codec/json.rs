@@ -11,6 +11,7 @@ use serde::Deserializer as _;
 use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+use crate::codec::CodecError;
 use crate::data::cast::{self, fitted, show_double};
 use crate::data::decimal::{Decimal, Rounding};
 use crate::data::loss::{self, Loss};
@@ -51,7 +52,7 @@ impl<'de> Visitor<'de> for Fields {
     }
 }
 
-fn object(text: &str) -> Result<Object<'_>, String> {
+fn object(text: &str) -> Result<Object<'_>, CodecError> {
     let mut deserializer = serde_json::Deserializer::from_str(text);
     let object = deserializer.deserialize_map(Fields).map_err(|error| error.to_string())?;
     deserializer.end().map_err(|error| error.to_string())?;
@@ -59,12 +60,12 @@ fn object(text: &str) -> Result<Object<'_>, String> {
 }
 
 /// Returns the members of a JSON object, each with the text of its value.
-pub fn members(text: &str) -> Result<Vec<(Cow<'_, str>, &RawValue)>, String> {
+pub fn members(text: &str) -> Result<Vec<(Cow<'_, str>, &RawValue)>, CodecError> {
     object(text).map(|Object(members)| members)
 }
 
 /// Matches names exactly first, then case-insensitively unless another column has the exact name.
-pub fn read_fields(text: &str, columns: &[Field]) -> Result<Vec<Value>, String> {
+pub fn read_fields(text: &str, columns: &[Field]) -> Result<Vec<Value>, CodecError> {
     let Object(fields) = object(text)?;
     let mut values = vec![Value::Null; columns.len()];
     let has_twin = |name: &str| columns.iter().any(|column| column.name == name);
@@ -74,7 +75,7 @@ pub fn read_fields(text: &str, columns: &[Field]) -> Result<Vec<Value>, String> 
             fields.iter().rfind(|(name, _)| is_spelling_of(name, &column.name) && !has_twin(name))
         });
         if let Some((_, raw)) = found {
-            let wrong = |error| format!("the field {}: {error}", column.name);
+            let wrong = |error| CodecError::new(format!("the field {}: {error}", column.name));
             values[place] = read_value(raw.get(), &column.kind).map_err(wrong)?;
         }
     }
@@ -87,21 +88,21 @@ fn has_escapes(text: &str) -> bool {
 }
 
 /// Returns a JSON string's content, or any other value's text.
-fn plain(raw: &str) -> Result<Cow<'_, str>, String> {
+fn plain(raw: &str) -> Result<Cow<'_, str>, CodecError> {
     let Some(rest) = raw.strip_prefix('"') else { return Ok(raw.into()) };
     if let Some(text) = rest.strip_suffix('"').filter(|text| !has_escapes(text)) {
         return Ok(text.into());
     }
-    serde_json::from_str(raw).map(|Text(text)| text).map_err(|error| error.to_string())
+    serde_json::from_str(raw).map(|Text(text)| text).map_err(CodecError::from_cause)
 }
 
 /// Parses JSON text as a value of this type.
-pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
+pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, CodecError> {
     let raw = raw.trim();
     if raw == "null" {
         return Ok(Value::Null);
     }
-    let wrong = || format!("{raw} is no {}", kind.base());
+    let wrong = || CodecError::new(format!("{raw} is no {}", kind.base()));
     match kind {
         SqlType::String => {
             if raw.starts_with('"') {
@@ -147,7 +148,7 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
         SqlType::Bytes => BASE64
             .decode(&*plain(raw)?)
             .map(|bytes| Value::Bytes(bytes.into()))
-            .map_err(|error| error.to_string()),
+            .map_err(CodecError::from_cause),
         SqlType::Array(item) => {
             let items: Vec<&RawValue> = serde_json::from_str(raw).map_err(|_| wrong())?;
             items
@@ -170,7 +171,7 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, String> {
             fields
                 .into_iter()
                 .map(entry)
-                .collect::<Result<Vec<_>, String>>()
+                .collect::<Result<Vec<_>, CodecError>>()
                 .map(|all| Value::Map(all.into()))
         }
         SqlType::Struct(fields) => read_fields(raw, fields).map(|values| Value::Struct(values.into())),
@@ -188,12 +189,16 @@ fn whole(text: &str) -> Option<i64> {
 }
 
 /// Returns the text of a string, number or boolean. An object or array is never taken for text.
-pub(super) fn scalar_text(raw: &str) -> Result<Cow<'_, str>, String> {
-    if raw.starts_with(['{', '[']) { Err(format!("{raw:.60} is not a single value")) } else { plain(raw) }
+pub(super) fn scalar_text(raw: &str) -> Result<Cow<'_, str>, CodecError> {
+    if raw.starts_with(['{', '[']) {
+        Err(CodecError::new(format!("{raw:.60} is not a single value")))
+    } else {
+        plain(raw)
+    }
 }
 
 /// Returns the text of an array's items.
-pub(super) fn items(raw: &str) -> Result<impl Iterator<Item = &str>, String> {
+pub(super) fn items(raw: &str) -> Result<impl Iterator<Item = &str>, CodecError> {
     let items: Vec<&RawValue> =
         serde_json::from_str(raw).map_err(|_| format!("{raw:.60} is not an array"))?;
     Ok(items.into_iter().map(RawValue::get))
@@ -201,7 +206,7 @@ pub(super) fn items(raw: &str) -> Result<impl Iterator<Item = &str>, String> {
 
 /// Returns the text of the member for each of `names`, and refuses other members. Letter case and underscores matter only
 /// where they tell names apart.
-pub(super) fn members_named<'a>(raw: &'a str, names: &[&str]) -> Result<Vec<Option<&'a str>>, String> {
+pub(super) fn members_named<'a>(raw: &'a str, names: &[&str]) -> Result<Vec<Option<&'a str>>, CodecError> {
     let (mut found, fold) =
         (vec![None; names.len()], |name: &str| name.replace('_', "").to_ascii_lowercase());
     for (position, (name, value)) in
@@ -217,7 +222,7 @@ pub(super) fn members_named<'a>(raw: &'a str, names: &[&str]) -> Result<Vec<Opti
             .replace(value.get())
             .is_some()
         {
-            return Err(format!("the field {name} is given twice"));
+            return Err(CodecError::new(format!("the field {name} is given twice")));
         }
     }
     Ok(found)
@@ -231,7 +236,7 @@ pub(super) fn floating(text: &str, is_float: bool) -> Option<f64> {
 }
 
 /// Like [`read_value`] for a scalar, but refuses what it would round.
-pub(super) fn read_exactly(raw: &str, kind: &SqlType) -> Result<Value, String> {
+pub(super) fn read_exactly(raw: &str, kind: &SqlType) -> Result<Value, CodecError> {
     scalar_text(raw)?;
     let raw =
         raw.strip_suffix(".0").filter(|_| matches!(kind, SqlType::Integer | SqlType::Bigint)).unwrap_or(raw);

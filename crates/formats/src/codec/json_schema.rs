@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value as Json, json};
 
 use super::expansion_limit::Expansion;
+use crate::codec::SchemaError;
 use crate::data::types::{Field, SqlType};
 
 const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
@@ -13,7 +14,7 @@ const TIME: &str = "org.apache.kafka.connect.data.Time";
 const TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
 
 /// Returns the SQL type of a schema.
-pub fn infer(root: &Json, named: &BTreeMap<String, Json>) -> Result<SqlType, String> {
+pub fn infer(root: &Json, named: &BTreeMap<String, Json>) -> Result<SqlType, SchemaError> {
     expand(root, root, named, &mut Expansion::default())
 }
 
@@ -22,11 +23,11 @@ pub(super) fn resolve<'a>(
     target: &str,
     root: &'a Json,
     named: &'a BTreeMap<String, Json>,
-) -> Result<(&'a Json, &'a Json), String> {
+) -> Result<(&'a Json, &'a Json), SchemaError> {
     let (name, pointer) = target.split_once('#').unwrap_or((target, ""));
     let root = if name.is_empty() { Some(root) } else { named.get(name) };
     root.and_then(|root| Some((root.pointer(pointer)?, root)))
-        .ok_or_else(|| format!("cannot resolve {target}"))
+        .ok_or_else(|| SchemaError::new(format!("cannot resolve {target}")))
 }
 
 fn expand(
@@ -34,7 +35,7 @@ fn expand(
     root: &Json,
     named: &BTreeMap<String, Json>,
     expansion: &mut Expansion,
-) -> Result<SqlType, String> {
+) -> Result<SqlType, SchemaError> {
     expansion.enter(Some(format!("at {schema:p}")), |expansion| {
         let Some(target) = schema["$ref"].as_str() else {
             return sql_type(schema, &mut |inner| expand(inner, root, named, expansion));
@@ -46,8 +47,8 @@ fn expand(
 
 fn sql_type(
     schema: &Json,
-    infer: &mut dyn FnMut(&Json) -> Result<SqlType, String>,
-) -> Result<SqlType, String> {
+    infer: &mut dyn FnMut(&Json) -> Result<SqlType, SchemaError>,
+) -> Result<SqlType, SchemaError> {
     if let Some(choices) = schema["oneOf"].as_array().or_else(|| schema["anyOf"].as_array()) {
         let known: Vec<&Json> = choices.iter().filter(|one| one["type"] != "null").collect();
         return match known[..] {
@@ -97,7 +98,7 @@ fn sql_type(
             fields.sort_by_key(|(_, field)| field["connect.index"].as_i64().unwrap_or(i64::MAX));
             let field =
                 |(name, field): (&String, &Json)| Ok(Field { name: name.clone(), kind: infer(field)? });
-            SqlType::Struct(fields.into_iter().map(field).collect::<Result<Vec<_>, String>>()?.into())
+            SqlType::Struct(fields.into_iter().map(field).collect::<Result<Vec<_>, SchemaError>>()?.into())
         }
         _ => SqlType::String,
     })

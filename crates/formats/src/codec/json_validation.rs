@@ -17,6 +17,7 @@ use jsonschema::paths::Location;
 use jsonschema::{Keyword, Registry, ValidationError};
 use serde_json::{Map, Value as Json, json};
 
+use crate::codec::{CodecError, SchemaError};
 use crate::regex::Regex;
 
 thread_local! {
@@ -71,12 +72,13 @@ impl Interruptible {
 
 impl Validator {
     /// Compiles a schema. `named` holds the referenced documents by their reference names.
-    pub fn new(root: &Json, named: &BTreeMap<String, Json>) -> Result<Self, String> {
-        Self::compile(root, named).map_err(|why| format!("the schema cannot be checked: {why}"))
+    pub fn new(root: &Json, named: &BTreeMap<String, Json>) -> Result<Self, SchemaError> {
+        Self::compile(root, named)
+            .map_err(|why| SchemaError::new(format!("the schema cannot be checked: {why}")))
     }
 
     /// Like [`Self::new`], for validations that [`crate::interruption`] can end at any point.
-    pub fn interruptible(root: &Json, named: &BTreeMap<String, Json>) -> Result<Self, String> {
+    pub fn interruptible(root: &Json, named: &BTreeMap<String, Json>) -> Result<Self, SchemaError> {
         let plain = Self::new(root, named)?;
         // It fails only for a `$ref` that takes a map of schemas for a schema.
         Ok(Self { interruptible: Interruptible::compile(root, named).ok(), ..plain })
@@ -93,18 +95,18 @@ impl Validator {
     }
 
     /// Returns the first violation, prefixed with the JSON pointer of the failing value.
-    pub(crate) fn validate(&self, value: &Json) -> Result<(), String> {
+    pub(crate) fn validate(&self, value: &Json) -> Result<(), CodecError> {
         self.first_violation(value, excerpt)
     }
 
     /// Returns the first violation without quoting the value, for those who may not read it.
-    pub fn validate_masked(&self, value: &Json) -> Result<(), String> {
+    pub fn validate_masked(&self, value: &Json) -> Result<(), CodecError> {
         self.first_violation(value, |_| "the value".to_owned())
     }
 
-    fn first_violation(&self, value: &Json, show: fn(&Json) -> String) -> Result<(), String> {
+    fn first_violation(&self, value: &Json, show: fn(&Json) -> String) -> Result<(), CodecError> {
         if !self.graph.fits_stack(value) {
-            return Err(format!("the schema cannot be checked: {}", cost::TOO_DEEP));
+            return Err(CodecError::new(format!("the schema cannot be checked: {}", cost::TOO_DEEP)));
         }
         HAS_PATTERN_FAILED.set(false);
         let is_valid = match &self.interruptible {
@@ -112,13 +114,15 @@ impl Validator {
             None => self.compiled.is_valid(value),
         };
         if HAS_PATTERN_FAILED.get() {
-            return Err("#: a pattern could not be evaluated, because it backtracks too often".to_owned());
+            return Err(CodecError::new(
+                "#: a pattern could not be evaluated, because it backtracks too often",
+            ));
         }
         if is_valid {
             return Ok(());
         }
         if !self.graph.can_explain(value) {
-            return Err(format!("#: {} does not match the schema", show(value)));
+            return Err(CodecError::new(format!("#: {} does not match the schema", show(value))));
         }
         self.compiled.validate(value).map_err(|error| describe(&error, show))
     }

@@ -15,18 +15,20 @@ use wire::schema_id::MessageIndexes;
 
 use super::expansion_limit::Expansion;
 use super::protobuf_exact::Exact;
-use crate::codec::Nulls;
+use crate::codec::{CodecError, Nulls, SchemaError};
 use crate::data::decimal::Decimal;
 use crate::data::loss::{Loss, signed};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 
 /// Returns the message with this name, by default the first one.
-pub fn message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescriptor, String> {
+pub fn message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescriptor, SchemaError> {
     let fits = |message: &MessageDescriptor| {
         name.is_none_or(|name| message.name() == name || message.full_name() == name)
     };
-    file.messages().find(fits).ok_or_else(|| format!("there is no message {}", name.unwrap_or("at all")))
+    file.messages()
+        .find(fits)
+        .ok_or_else(|| SchemaError::new(format!("there is no message {}", name.unwrap_or("at all"))))
 }
 
 /// Writes a zigzag varint.
@@ -51,7 +53,7 @@ pub fn put_indexes(out: &mut Vec<u8>, file: &FileDescriptor, message: &MessageDe
 }
 
 /// Consumes a record's message indexes, and returns their message.
-pub fn take_indexes(bytes: &mut Bytes, file: &FileDescriptor) -> Result<MessageDescriptor, String> {
+pub fn take_indexes(bytes: &mut Bytes, file: &FileDescriptor) -> Result<MessageDescriptor, CodecError> {
     let (indexes, _) = MessageIndexes::split(bytes).map_err(|error| error.to_string())?;
     let message = message_at(file, indexes)?;
     let length = indexes.as_bytes().len();
@@ -60,7 +62,10 @@ pub fn take_indexes(bytes: &mut Bytes, file: &FileDescriptor) -> Result<MessageD
 }
 
 /// Returns the message that a record's indexes select.
-pub fn message_at(file: &FileDescriptor, indexes: MessageIndexes<'_>) -> Result<MessageDescriptor, String> {
+pub fn message_at(
+    file: &FileDescriptor,
+    indexes: MessageIndexes<'_>,
+) -> Result<MessageDescriptor, CodecError> {
     const UNKNOWN: &str = "the schema has no such message";
     let mut path = indexes.iter().map(|index| index as usize);
     let mut found = path.next().and_then(|index| file.messages().nth(index)).ok_or(UNKNOWN)?;
@@ -108,7 +113,7 @@ fn declared_decimal(field: &FieldDescriptor) -> Option<SqlType> {
     Some(SqlType::decimal(number("precision").unwrap_or(64), number("scale")?))
 }
 
-fn single(kind: &Kind, field: &FieldDescriptor, expansion: &mut Expansion) -> Result<SqlType, String> {
+fn single(kind: &Kind, field: &FieldDescriptor, expansion: &mut Expansion) -> Result<SqlType, SchemaError> {
     if expansion.is_exact
         && let Some(exact) = Exact::of(kind)
     {
@@ -144,7 +149,7 @@ pub(super) fn entry(field: &FieldDescriptor) -> Option<(FieldDescriptor, FieldDe
     }
 }
 
-fn field_type(field: &FieldDescriptor, expansion: &mut Expansion) -> Result<SqlType, String> {
+fn field_type(field: &FieldDescriptor, expansion: &mut Expansion) -> Result<SqlType, SchemaError> {
     let mut single = |kind: Kind| expansion.enter(None, |expansion| single(&kind, field, expansion));
     if let Some((key, value)) = entry(field) {
         return Ok(SqlType::map(single(key.kind())?, single(value.kind())?));
@@ -153,20 +158,20 @@ fn field_type(field: &FieldDescriptor, expansion: &mut Expansion) -> Result<SqlT
     Ok(if field.is_list() { SqlType::array(one) } else { one })
 }
 
-pub fn infer(message: &MessageDescriptor) -> Result<SqlType, String> {
+pub fn infer(message: &MessageDescriptor) -> Result<SqlType, SchemaError> {
     expand(message, &mut Expansion::default())
 }
 
-pub(super) fn expand(message: &MessageDescriptor, expansion: &mut Expansion) -> Result<SqlType, String> {
+pub(super) fn expand(message: &MessageDescriptor, expansion: &mut Expansion) -> Result<SqlType, SchemaError> {
     expansion.enter(Some(message.full_name().to_owned()), |expansion| {
         let field = |field: FieldDescriptor| {
             Ok(Field { name: field.name().to_owned(), kind: field_type(&field, expansion)? })
         };
-        Ok(SqlType::Struct(message.fields().map(field).collect::<Result<Vec<_>, String>>()?.into()))
+        Ok(SqlType::Struct(message.fields().map(field).collect::<Result<Vec<_>, SchemaError>>()?.into()))
     })
 }
 
-pub fn read(bytes: Bytes, message: &MessageDescriptor) -> Result<Value, String> {
+pub fn read(bytes: Bytes, message: &MessageDescriptor) -> Result<Value, CodecError> {
     let found = DynamicMessage::decode(message.clone(), bytes).map_err(|error| error.to_string())?;
     from_message(&found)
 }
@@ -179,7 +184,7 @@ pub(super) fn number(message: &DynamicMessage, field: &str) -> i64 {
     }
 }
 
-pub(super) fn from_message(message: &DynamicMessage) -> Result<Value, String> {
+pub(super) fn from_message(message: &DynamicMessage) -> Result<Value, CodecError> {
     let descriptor = message.descriptor();
     if let Some(kind) = known(&descriptor) {
         Loss::Fraction.note_if(number(message, "nanos") % 1_000_000 != 0);
@@ -204,7 +209,7 @@ pub(super) fn from_message(message: &DynamicMessage) -> Result<Value, String> {
                 let digits = digits.as_deref().and_then(Proto::as_bytes).cloned().unwrap_or_default();
                 let scale = number(message, "scale");
                 if scale.abs() > 1000 {
-                    return Err(format!("a decimal has the scale {scale}"));
+                    return Err(CodecError::new(format!("a decimal has the scale {scale}")));
                 }
                 let zeros = BigInt::from(10).pow((-scale).max(0) as u32);
                 Value::decimal(Decimal::new(
@@ -224,8 +229,8 @@ pub(super) fn from_message(message: &DynamicMessage) -> Result<Value, String> {
 /// `convert` takes each single value, and each key of a map.
 pub(super) fn from_fields(
     message: &DynamicMessage,
-    convert: fn(&Proto, &Kind) -> Result<Value, String>,
-) -> Result<Value, String> {
+    convert: fn(&Proto, &Kind) -> Result<Value, CodecError>,
+) -> Result<Value, CodecError> {
     let descriptor = message.descriptor();
     let one = |field: FieldDescriptor| {
         if field.supports_presence() && !message.has_field(&field) {
@@ -239,7 +244,7 @@ pub(super) fn from_fields(
                 let entry = |(k, v): (&MapKey, &Proto)| {
                     Ok((convert(&k.clone().into(), &key.kind())?, convert(v, &inner.kind())?))
                 };
-                Ok(Value::Map(entries.iter().map(entry).collect::<Result<Vec<_>, String>>()?.into()))
+                Ok(Value::Map(entries.iter().map(entry).collect::<Result<Vec<_>, CodecError>>()?.into()))
             }
             (Proto::List(items), _) => {
                 let items = items.iter().map(|item| convert(item, &field.kind()));
@@ -248,10 +253,10 @@ pub(super) fn from_fields(
             (value, _) => convert(value, &field.kind()),
         }
     };
-    Ok(Value::Struct(descriptor.fields().map(one).collect::<Result<Vec<_>, String>>()?.into()))
+    Ok(Value::Struct(descriptor.fields().map(one).collect::<Result<Vec<_>, CodecError>>()?.into()))
 }
 
-pub(super) fn from_proto(value: &Proto, kind: &Kind) -> Result<Value, String> {
+pub(super) fn from_proto(value: &Proto, kind: &Kind) -> Result<Value, CodecError> {
     Ok(match value {
         Proto::Bool(truth) => Value::Boolean(*truth),
         Proto::I32(number) => Value::Integer(*number),
@@ -268,16 +273,19 @@ pub(super) fn from_proto(value: &Proto, kind: &Kind) -> Result<Value, String> {
             Value::text(name.unwrap_or_else(|| number.to_string()))
         }
         Proto::Message(message) => from_message(message)?,
-        Proto::List(_) | Proto::Map(_) => return Err("a list inside a list".to_owned()),
+        Proto::List(_) | Proto::Map(_) => return Err(CodecError::new("a list inside a list")),
     })
 }
 
 /// Encodes a value, which must have exactly the type that [`infer`] returns.
-pub fn write(out: &mut Vec<u8>, value: &Value, message: &MessageDescriptor) -> Result<(), String> {
-    to_message(value, message)?.encode(out).map_err(|error| error.to_string())
+pub fn write(out: &mut Vec<u8>, value: &Value, message: &MessageDescriptor) -> Result<(), CodecError> {
+    to_message(value, message)?.encode(out).map_err(CodecError::from_cause)
 }
 
-pub(super) fn to_message(value: &Value, descriptor: &MessageDescriptor) -> Result<DynamicMessage, String> {
+pub(super) fn to_message(
+    value: &Value,
+    descriptor: &MessageDescriptor,
+) -> Result<DynamicMessage, CodecError> {
     let mut message = DynamicMessage::new(descriptor.clone());
     // A schema may define its own message under a well-known name.
     let mut mismatch = None;
@@ -315,7 +323,11 @@ pub(super) fn to_message(value: &Value, descriptor: &MessageDescriptor) -> Resul
                 let mut siblings =
                     field.containing_oneof().into_iter().flat_map(|oneof| oneof.fields().collect::<Vec<_>>());
                 if let Some(other) = siblings.find(|other| message.has_field(other)) {
-                    return Err(format!("{} and {} are members of one oneof", other.name(), field.name()));
+                    return Err(CodecError::new(format!(
+                        "{} and {} are members of one oneof",
+                        other.name(),
+                        field.name()
+                    )));
                 }
                 let value = to_field(value, &field).map_err(|error| format!("{}: {error}", field.name()))?;
                 message.set_field(&field, value);
@@ -326,10 +338,10 @@ pub(super) fn to_message(value: &Value, descriptor: &MessageDescriptor) -> Resul
             set("value", to_proto(value, &field.kind())?);
         }
     }
-    mismatch.map_or(Ok(message), |error| Err(error.to_string()))
+    mismatch.map_or(Ok(message), |error| Err(CodecError::from_cause(error)))
 }
 
-fn to_field(value: &Value, field: &FieldDescriptor) -> Result<Proto, String> {
+fn to_field(value: &Value, field: &FieldDescriptor) -> Result<Proto, CodecError> {
     match (value, entry(field)) {
         (Value::Map(entries), Some((key, inner))) => {
             let entry = |(k, v): &(Value, Value)| {
@@ -338,11 +350,11 @@ fn to_field(value: &Value, field: &FieldDescriptor) -> Result<Proto, String> {
                     Proto::I32(number) => MapKey::I32(number),
                     Proto::I64(number) => MapKey::I64(number),
                     Proto::String(text) => MapKey::String(text),
-                    _ => return Err("a key that no map can have".to_owned()),
+                    _ => return Err(CodecError::new("a key that no map can have")),
                 };
                 Ok((key, to_proto(v, &inner.kind())?))
             };
-            Ok(Proto::Map(entries.iter().map(entry).collect::<Result<HashMap<_, _>, String>>()?))
+            Ok(Proto::Map(entries.iter().map(entry).collect::<Result<HashMap<_, _>, CodecError>>()?))
         }
         (Value::Array(items), _) if field.is_list() => {
             items.iter().map(|item| to_proto(item, &field.kind())).collect::<Result<_, _>>().map(Proto::List)
@@ -351,11 +363,11 @@ fn to_field(value: &Value, field: &FieldDescriptor) -> Result<Proto, String> {
     }
 }
 
-fn to_proto(value: &Value, kind: &Kind) -> Result<Proto, String> {
+fn to_proto(value: &Value, kind: &Kind) -> Result<Proto, CodecError> {
     if value.is_null() {
         return Ok(Proto::default_value(kind));
     }
-    let whole = || value.as_i64().ok_or_else(|| format!("{value:?} does not fit its field"));
+    let whole = || value.as_i64().ok_or_else(|| CodecError::new(format!("{value:?} does not fit its field")));
     Ok(match (kind, value) {
         (Kind::Message(message), value) => Proto::Message(to_message(value, message)?),
         (Kind::Bool, Value::Boolean(truth)) => Proto::Bool(*truth),
@@ -374,12 +386,12 @@ fn to_proto(value: &Value, kind: &Kind) -> Result<Proto, String> {
             Proto::U32(whole()?.try_into().map_err(|_| format!("{value:?} does not fit uint32"))?)
         }
         (Kind::Uint64 | Kind::Fixed64, _) => Proto::U64(whole()? as u64),
-        _ => return Err(format!("{value:?} does not fit its field")),
+        _ => return Err(CodecError::new(format!("{value:?} does not fit its field"))),
     })
 }
 
 /// Returns the `.proto` text of a SQL type, with ksqlDB's message names.
-pub fn define(kind: &SqlType, name: Option<&str>, nulls: Nulls) -> Result<String, String> {
+pub fn define(kind: &SqlType, name: Option<&str>, nulls: Nulls) -> Result<String, SchemaError> {
     define_with(kind, name, nulls, false)
 }
 
@@ -389,13 +401,13 @@ pub fn define_with(
     name: Option<&str>,
     nulls: Nulls,
     annotated: bool,
-) -> Result<String, String> {
+) -> Result<String, SchemaError> {
     let mut imports = std::collections::BTreeSet::new();
     if nulls == Nulls::Wrapped {
         imports.insert("google/protobuf/wrappers.proto");
     }
     let SqlType::Struct(fields) = kind else {
-        return Err("Protobuf has messages alone, no single values".to_owned());
+        return Err(SchemaError::new("Protobuf has messages alone, no single values"));
     };
     let mut count = 0;
     let full = name.unwrap_or("ConnectDefault1");
@@ -426,15 +438,17 @@ fn body(
     annotated: bool,
     imports: &mut std::collections::BTreeSet<&'static str>,
     count: &mut usize,
-) -> Result<String, String> {
+) -> Result<String, SchemaError> {
     let (mut inner, mut lines) = (String::new(), String::new());
     for (place, Field { name, kind }) in fields.iter().enumerate() {
         let valid = name.starts_with(|c: char| c.is_ascii_alphabetic())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         if !valid {
-            return Err(format!("Schema is not compatible with Protobuf: Illegal name: {name}"));
+            return Err(SchemaError::new(format!(
+                "Schema is not compatible with Protobuf: Illegal name: {name}"
+            )));
         }
-        let mut one = |kind: &SqlType| -> Result<String, String> {
+        let mut one = |kind: &SqlType| -> Result<String, SchemaError> {
             Ok(match kind {
                 SqlType::Boolean => "bool".to_owned(),
                 SqlType::Integer => "int32".to_owned(),
@@ -464,7 +478,11 @@ fn body(
                     inner.push_str(&body(fields, &name, nulls, annotated, imports, count)?);
                     name
                 }
-                other => return Err(format!("Protobuf has no {other} inside another list or map")),
+                other => {
+                    return Err(SchemaError::new(format!(
+                        "Protobuf has no {other} inside another list or map"
+                    )));
+                }
             })
         };
         let options = match if let SqlType::Array(item) | SqlType::Map(_, item) = kind { item } else { kind }

@@ -6,6 +6,7 @@ use serde_json::Value as Json;
 
 use super::expansion_limit::Expansion;
 use super::protobuf::{expand, from_fields, from_proto, known, number};
+use crate::codec::{CodecError, SchemaError};
 use crate::data::calendar::{Date, clock};
 use crate::data::decimal::Decimal;
 use crate::data::types::SqlType;
@@ -52,18 +53,18 @@ impl Exact {
 }
 
 /// Returns the type of what [`read`] returns.
-pub fn infer(message: &MessageDescriptor) -> Result<SqlType, String> {
+pub fn infer(message: &MessageDescriptor) -> Result<SqlType, SchemaError> {
     let mut expansion = Expansion::default();
     expansion.is_exact = true;
     expand(message, &mut expansion)
 }
 
 /// Decodes what follows a record's message indexes.
-pub fn read(bytes: Bytes, message: &MessageDescriptor) -> Result<Value, String> {
+pub fn read(bytes: Bytes, message: &MessageDescriptor) -> Result<Value, CodecError> {
     from_fields(&DynamicMessage::decode(message.clone(), bytes).map_err(|error| error.to_string())?, convert)
 }
 
-fn convert(value: &Proto, kind: &Kind) -> Result<Value, String> {
+fn convert(value: &Proto, kind: &Kind) -> Result<Value, CodecError> {
     let Proto::Message(message) = value else {
         return match value {
             Proto::U64(number) => Ok(Value::decimal(Decimal::new(*number, 0))),
@@ -76,7 +77,7 @@ fn convert(value: &Proto, kind: &Kind) -> Result<Value, String> {
             convert(&Proto::U64(number.ok_or("a wrapper without a value")?), kind)
         }
         Some(Exact::Instant) => {
-            instant(message).map(Value::text).ok_or_else(|| "a timestamp is out of range".to_owned())
+            instant(message).map(Value::text).ok_or_else(|| CodecError::new("a timestamp is out of range"))
         }
         Some(Exact::TimeOfDay) => {
             let [hours, minutes, seconds, nanos] =

@@ -8,12 +8,17 @@ use serde_json::Value as Json;
 
 use super::json::{Instants, write_value};
 use super::protobuf::{entry, from_message, from_proto, known, number};
+use crate::codec::CodecError;
 use crate::data::cast;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 
 /// `encoded` has the bytes of the message, for the order of its maps.
-pub(crate) fn plain(message: &DynamicMessage, encoded: &[u8], instants: Instants) -> Result<String, String> {
+pub(crate) fn plain(
+    message: &DynamicMessage,
+    encoded: &[u8],
+    instants: Instants,
+) -> Result<String, CodecError> {
     let mut out = String::new();
     write_message(&mut out, message, encoded, instants)?;
     Ok(out)
@@ -28,8 +33,8 @@ pub(super) fn write_all<T>(
     out: &mut String,
     [open, close]: [char; 2],
     items: impl IntoIterator<Item = T>,
-    mut write: impl FnMut(&mut String, T) -> Result<(), String>,
-) -> Result<(), String> {
+    mut write: impl FnMut(&mut String, T) -> Result<(), CodecError>,
+) -> Result<(), CodecError> {
     out.push(open);
     for (index, item) in items.into_iter().enumerate() {
         out.push_str(if index == 0 { "" } else { "," });
@@ -71,7 +76,7 @@ fn write_message(
     message: &DynamicMessage,
     encoded: &[u8],
     instants: Instants,
-) -> Result<(), String> {
+) -> Result<(), CodecError> {
     let descriptor = message.descriptor();
 
     match known(&descriptor).filter(|_| is_single_value(message)) {
@@ -123,7 +128,7 @@ fn write_field(
     field: &FieldDescriptor,
     encoded: &mut dyn Iterator<Item = &[u8]>,
     instants: Instants,
-) -> Result<(), String> {
+) -> Result<(), CodecError> {
     match (value, entry(field)) {
         (Proto::U64(number), _) => out.push_str(&number.to_string()),
         (Proto::F32(number), _) if number.is_finite() => out.push_str(&format!("{number:?}")),

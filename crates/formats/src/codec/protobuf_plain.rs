@@ -8,6 +8,7 @@ use serde_json::Value as Json;
 
 use super::json::{floating, items, members, members_named, read_exactly, read_value, scalar_text};
 use super::protobuf::{entry, known, number, to_message};
+use crate::codec::CodecError;
 use crate::data::time::nanos_of_milli;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
@@ -16,9 +17,9 @@ use crate::data::value::Value;
 pub(super) const UNKNOWN: &str = "@unknown";
 const DEPTH_MAX: usize = 100;
 
-pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Result<Vec<u8>, String> {
+pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Result<Vec<u8>, CodecError> {
     if depth == DEPTH_MAX {
-        return Err("the value is nested too deeply".to_owned());
+        return Err(CodecError::new("the value is nested too deeply"));
     }
     if !raw.starts_with('{') {
         return well_known(raw, message, depth);
@@ -31,13 +32,13 @@ pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Re
     for (field, raw) in fields.iter().zip(given) {
         let Some(raw) = raw.filter(|raw| *raw != "null") else {
             if field.cardinality() == Cardinality::Required {
-                return Err(format!("the required field {} is missing", field.name()));
+                return Err(CodecError::new(format!("the required field {} is missing", field.name())));
             }
             continue;
         };
         if let Some(oneof) = field.containing_oneof() {
             if oneofs.contains(&oneof) {
-                return Err(format!("the oneof {} has several values", oneof.name()));
+                return Err(CodecError::new(format!("the oneof {} has several values", oneof.name())));
             }
             oneofs.push(oneof);
         }
@@ -49,7 +50,7 @@ pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Re
 }
 
 /// Encodes a message that is written as a single value.
-fn well_known(raw: &str, message: &MessageDescriptor, depth: usize) -> Result<Vec<u8>, String> {
+fn well_known(raw: &str, message: &MessageDescriptor, depth: usize) -> Result<Vec<u8>, CodecError> {
     let built = match known(message) {
         Some(kind @ (SqlType::Timestamp | SqlType::Time)) => {
             let mut time = to_message(&read_value(raw, &kind)?, message)?;
@@ -80,7 +81,7 @@ fn put(out: &mut Vec<u8>, field: &FieldDescriptor, wire_type: WireType, data: &[
     }
 }
 
-fn put_field(out: &mut Vec<u8>, raw: &str, field: &FieldDescriptor, depth: usize) -> Result<(), String> {
+fn put_field(out: &mut Vec<u8>, raw: &str, field: &FieldDescriptor, depth: usize) -> Result<(), CodecError> {
     let (kind, wire_type) = (field.kind(), field.kind().wire_type());
     if let Some((keys, values)) = entry(field) {
         for (key, value) in members(raw)? {
@@ -108,14 +109,15 @@ fn put_field(out: &mut Vec<u8>, raw: &str, field: &FieldDescriptor, depth: usize
 }
 
 /// Encodes one value without its tag and length.
-fn single(raw: &str, kind: &Kind, depth: usize) -> Result<Vec<u8>, String> {
+fn single(raw: &str, kind: &Kind, depth: usize) -> Result<Vec<u8>, CodecError> {
     if raw == "null" {
-        return Err("a list or map cannot hold a null".to_owned());
+        return Err(CodecError::new("a list or map cannot hold a null"));
     }
     if let Kind::Message(message) = kind {
         return encode(raw, message, depth);
     }
-    scalar(&scalar_text(raw)?, kind).ok_or_else(|| format!("{raw:.60} does not fit {kind:?}"))
+    scalar(&scalar_text(raw)?, kind)
+        .ok_or_else(|| CodecError::new(format!("{raw:.60} does not fit {kind:?}")))
 }
 
 fn scalar(text: &str, kind: &Kind) -> Option<Vec<u8>> {

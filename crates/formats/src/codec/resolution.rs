@@ -10,6 +10,7 @@ use schema::Schema;
 use super::adapt::adapt;
 use super::wire_format::Prepared;
 use super::{avro, avro_json, protobuf};
+use crate::codec::CodecError;
 use crate::data::types::{Field, SqlType, is_spelling_of};
 use crate::data::value::Value;
 
@@ -369,14 +370,17 @@ impl Resolution {
         }
     }
 
-    pub fn apply(&self, value: &Value) -> Result<Value, String> {
+    pub fn apply(&self, value: &Value) -> Result<Value, CodecError> {
         Ok(match (self, value) {
             (_, Value::Null) => Value::Null,
             (Self::Adapt(from, to), _) => {
                 let adapted = adapt(value, from, to)?;
                 let is_integer = matches!(adapted, Value::Integer(_) | Value::Bigint(_));
                 if is_integer && matches!(value, Value::Double(_) | Value::Decimal(_)) && adapted != *value {
-                    return Err(format!("{} does not fit {to}", crate::data::cast::text(value, from)));
+                    return Err(CodecError::new(format!(
+                        "{} does not fit {to}",
+                        crate::data::cast::text(value, from)
+                    )));
                 }
                 adapted
             }
@@ -389,7 +393,7 @@ impl Resolution {
                 None => others.apply(value)?,
             },
             (Self::Single(item), _) => Value::Array([item.apply(value)?].into()),
-            (Self::Unreadable(reason), _) => return Err(reason.clone()),
+            (Self::Unreadable(reason), _) => return Err(CodecError::new(reason)),
             (Self::TimeUnits { written, read }, _) => {
                 let time = value
                     .as_i64()
@@ -413,9 +417,9 @@ impl Resolution {
             }
             (Self::Map(keys, values), Value::Map(entries)) => {
                 let entry = |(key, value): &(Value, Value)| Ok((keys.apply(key)?, values.apply(value)?));
-                Value::Map(entries.iter().map(entry).collect::<Result<_, String>>()?)
+                Value::Map(entries.iter().map(entry).collect::<Result<_, CodecError>>()?)
             }
-            _ => return Err("a value does not have the type of its schema".to_owned()),
+            _ => return Err(CodecError::new("a value does not have the type of its schema")),
         })
     }
 }

@@ -14,6 +14,7 @@ use wire::schema_id::{Frame, FrameError, SchemaId};
 use super::adapt::{adapt, expressible, spelled_as};
 use super::json_validation::Validator;
 use super::{avro, json, json_nulls, json_schema, protobuf};
+use crate::codec::{CodecError, SchemaError};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::{RegisteredSchema, RegistryClient};
@@ -40,8 +41,8 @@ impl Written {
 }
 
 /// Like [`Frame::parse`], but a header that holds no schema id does not hide a prefix.
-pub fn parse_frame<'a>(data: &'a [u8], header: Option<&'a [u8]>) -> Result<Frame<'a>, String> {
-    Frame::parse(data, header).or_else(|error| Frame::parse(data, None).map_err(|_| error.to_string()))
+pub fn parse_frame<'a>(data: &'a [u8], header: Option<&'a [u8]>) -> Result<Frame<'a>, CodecError> {
+    Frame::parse(data, header).or_else(|error| Frame::parse(data, None).map_err(CodecError::from_cause))
 }
 
 pub(crate) fn prefix(id: i32) -> Vec<u8> {
@@ -52,13 +53,13 @@ pub(crate) fn prefix(id: i32) -> Vec<u8> {
 }
 
 /// The columns that a schema gives: its type without the fields that SQL cannot express. `name` chooses one of several messages.
-pub fn infer(schema: &Arc<Schema>, name: Option<&str>) -> Result<SqlType, String> {
+pub fn infer(schema: &Arc<Schema>, name: Option<&str>) -> Result<SqlType, SchemaError> {
     let kind = match &**schema {
         Schema::Json(schema, named) => json_schema::infer(schema, named)?,
         Schema::Protobuf(file) => protobuf::infer(&protobuf::message(file, name)?)?,
         Schema::Avro(..) => Prepared::new(schema.clone()).kind(None)?,
     };
-    expressible(&kind).ok_or_else(|| format!("{kind} has no type in SQL"))
+    expressible(&kind).ok_or_else(|| SchemaError::new(format!("{kind} has no type in SQL")))
 }
 
 /// A schema with what is derived from it once instead of for each record.
@@ -66,10 +67,10 @@ pub struct Prepared {
     pub schema: Arc<Schema>,
     pub(crate) names: avro::Names,
     /// Compiled on first use. The validator has no state that a panic could leave inconsistent.
-    pub(crate) validator: AssertUnwindSafe<std::sync::OnceLock<Result<Validator, String>>>,
-    with_units: std::sync::OnceLock<Result<SqlType, String>>,
+    pub(crate) validator: AssertUnwindSafe<std::sync::OnceLock<Result<Validator, SchemaError>>>,
+    with_units: std::sync::OnceLock<Result<SqlType, SchemaError>>,
     /// By Protobuf message name; Avro has one entry.
-    kinds: Mutex<HashMap<String, Result<SqlType, String>>>,
+    kinds: Mutex<HashMap<String, Result<SqlType, SchemaError>>>,
 }
 
 impl Prepared {
@@ -90,17 +91,17 @@ impl Prepared {
     }
 
     /// Parses a schema that has no references.
-    pub fn parse(kind: schema::Kind, text: &str) -> Result<Self, String> {
+    pub fn parse(kind: schema::Kind, text: &str) -> Result<Self, SchemaError> {
         Schema::parse(kind, text, &[])
             .map(|schema| Self::new(Arc::new(schema)))
-            .map_err(|error| error.to_string())
+            .map_err(SchemaError::from_cause)
     }
 
-    fn with_units(&self, schema: &apache_avro::Schema) -> Result<SqlType, String> {
+    fn with_units(&self, schema: &apache_avro::Schema) -> Result<SqlType, SchemaError> {
         self.with_units.get_or_init(|| avro::infer_with_units(schema, &self.names)).clone()
     }
 
-    pub fn kind(&self, message: Option<&prost_reflect::MessageDescriptor>) -> Result<SqlType, String> {
+    pub fn kind(&self, message: Option<&prost_reflect::MessageDescriptor>) -> Result<SqlType, SchemaError> {
         let name = message.map_or("", |message| message.full_name());
         let mut kinds = self.kinds.lock();
         if let Some(known) = kinds.get(name) {
@@ -127,7 +128,7 @@ impl Prepared {
     }
 
     /// Returns the payload of `data`, from which `frame` was parsed.
-    pub fn payload(&self, frame: &Frame<'_>, data: &Bytes) -> Result<Bytes, String> {
+    pub fn payload(&self, frame: &Frame<'_>, data: &Bytes) -> Result<Bytes, CodecError> {
         if !frame.is_in_header {
             return Ok(data.slice_ref(frame.rest));
         }
@@ -137,7 +138,7 @@ impl Prepared {
     }
 
     /// Decodes what follows the schema id into a value and its type. JSON is read as `wanted`, by default as its schema says.
-    pub fn read(&self, mut bytes: Bytes, wanted: Option<&SqlType>) -> Result<(Value, SqlType), String> {
+    pub fn read(&self, mut bytes: Bytes, wanted: Option<&SqlType>) -> Result<(Value, SqlType), CodecError> {
         match &*self.schema {
             Schema::Avro(schema, _) => Ok((
                 avro::read(&mut bytes, schema, &self.names)?,
@@ -158,7 +159,7 @@ impl Prepared {
     }
 
     /// Like [`Self::read`], but an Avro value that is only `bytes` has no length, as with Confluent's serializers.
-    pub fn read_record(&self, bytes: Bytes) -> Result<(Value, SqlType), String> {
+    pub fn read_record(&self, bytes: Bytes) -> Result<(Value, SqlType), CodecError> {
         self.read(self.add_length(bytes), None)
     }
 
@@ -171,12 +172,12 @@ impl Prepared {
     }
 
     /// Like [`Self::write`], for [`Self::read_record`].
-    pub fn write_record(&self, id: i32, value: &Value, kind: &SqlType) -> Result<Bytes, String> {
+    pub fn write_record(&self, id: i32, value: &Value, kind: &SqlType) -> Result<Bytes, CodecError> {
         self.remove_length(self.write(id, None, value, kind)?)
     }
 
     /// Converts a record from the form of [`Self::write`] to that of Confluent's serializers.
-    pub fn remove_length(&self, record: Bytes) -> Result<Bytes, String> {
+    pub fn remove_length(&self, record: Bytes) -> Result<Bytes, CodecError> {
         match &*self.schema {
             Schema::Avro(schema, _) => avro::remove_length(record, schema),
             _ => Ok(record),
@@ -197,7 +198,7 @@ impl Prepared {
     }
 
     /// The message of a Protobuf record, from what follows its schema id.
-    pub fn message(&self, bytes: &mut Bytes) -> Result<Option<prost_reflect::MessageDescriptor>, String> {
+    pub fn message(&self, bytes: &mut Bytes) -> Result<Option<prost_reflect::MessageDescriptor>, CodecError> {
         match &*self.schema {
             Schema::Protobuf(file) => protobuf::take_indexes(bytes, file).map(Some),
             _ => Ok(None),
@@ -205,7 +206,13 @@ impl Prepared {
     }
 
     /// Encodes a whole record. `name` chooses one of several Protobuf messages.
-    pub fn write(&self, id: i32, name: Option<&str>, value: &Value, kind: &SqlType) -> Result<Bytes, String> {
+    pub fn write(
+        &self,
+        id: i32,
+        name: Option<&str>,
+        value: &Value,
+        kind: &SqlType,
+    ) -> Result<Bytes, CodecError> {
         let mut out = prefix(id);
         match &*self.schema {
             Schema::Avro(schema, _) => {

@@ -6,9 +6,10 @@ use super::decimal::{Decimal, Rounding};
 use super::time::{self, DAY};
 use super::types::SqlType;
 use super::value::Value;
+use crate::data::CastError;
 
 /// Converts values of one type to another. Nulls stay null.
-pub type Cast = Arc<dyn Fn(&Value) -> Result<Value, String> + Send + Sync>;
+pub type Cast = Arc<dyn Fn(&Value) -> Result<Value, CastError> + Send + Sync>;
 
 /// Returns the conversion for a CAST, or `None` if the types have none.
 pub fn cast(from: &SqlType, to: &SqlType) -> Option<Cast> {
@@ -45,7 +46,7 @@ pub fn cast_with(
                 entries
                     .iter()
                     .map(entry)
-                    .collect::<Result<Vec<_>, String>>()
+                    .collect::<Result<Vec<_>, CastError>>()
                     .map(|all| Value::Map(all.into()))
             })
         }
@@ -56,7 +57,7 @@ pub fn cast_with(
             };
             let fields: Vec<Option<(usize, Cast)>> = b.iter().map(field).collect::<Option<_>>()?;
             Arc::new(move |value| {
-                let Value::Struct(values) = value else { return Err("no struct".to_owned()) };
+                let Value::Struct(values) = value else { return Err(CastError::new("no struct")) };
                 let one = |field: &Option<(usize, Cast)>| match field {
                     Some((place, cast)) => cast(&values[*place]),
                     None => Ok(Value::Null),
@@ -107,8 +108,8 @@ fn is_allowed(from: &SqlType, to: &SqlType) -> bool {
 }
 
 /// Converts a value to a scalar type.
-pub fn convert(value: &Value, to: &SqlType) -> Result<Value, String> {
-    let wrong = || format!("{} is no {to}", display(value));
+pub fn convert(value: &Value, to: &SqlType) -> Result<Value, CastError> {
+    let wrong = || CastError::new(format!("{} is no {to}", display(value)));
     if let Value::String(text) = value {
         return parse(text, to);
     }
@@ -134,16 +135,19 @@ pub fn convert(value: &Value, to: &SqlType) -> Result<Value, String> {
     })
 }
 
-pub fn fitted(number: &Decimal, precision: u32, scale: u32) -> Result<Value, String> {
-    let overflow =
-        || format!("Numeric field overflow: {number} does not fit into DECIMAL({precision}, {scale})");
+pub fn fitted(number: &Decimal, precision: u32, scale: u32) -> Result<Value, CastError> {
+    let overflow = || {
+        CastError::new(format!(
+            "Numeric field overflow: {number} does not fit into DECIMAL({precision}, {scale})"
+        ))
+    };
     number.fitted(precision, scale).map(Value::decimal).ok_or_else(overflow)
 }
 
 /// Parses a string as a value of a scalar type.
-pub fn parse(text: &str, to: &SqlType) -> Result<Value, String> {
+pub fn parse(text: &str, to: &SqlType) -> Result<Value, CastError> {
     let trimmed = text.trim();
-    let wrong = || format!("invalid input syntax for type {}: \"{text}\"", to.base());
+    let wrong = || CastError::new(format!("invalid input syntax for type {}: \"{text}\"", to.base()));
     Ok(match to {
         SqlType::String => Value::text(text),
         SqlType::Boolean => Value::Boolean(boolean(trimmed).ok_or_else(wrong)?),

@@ -9,6 +9,8 @@ use std::str::FromStr;
 use bigdecimal::{BigDecimal, RoundingMode};
 use num_bigint::{BigInt, Sign};
 
+use crate::data::CastError;
+
 /// `unscaled` · 10^-`scale`. Equality ignores the scale.
 #[derive(Clone, Debug)]
 pub struct Decimal {
@@ -216,9 +218,9 @@ impl fmt::Display for Decimal {
 }
 
 impl FromStr for Decimal {
-    type Err = String;
+    type Err = CastError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, CastError> {
         let number = parse(text, DIGITS_MAX)
             .filter(|number| number.fractional_digit_count().unsigned_abs() <= DIGITS_MAX.into())
             .ok_or_else(|| format!("'{text}' is no decimal number"))?;

@@ -21,6 +21,7 @@ pub use simple::{PatternError, SimplePattern};
 use syntax::{Dialect, FieldReader, Part};
 
 use super::zone::Zone;
+use crate::data::TimeError;
 
 /// The milliseconds of a day.
 pub const DAY: i64 = 86_400_000;
@@ -31,7 +32,7 @@ pub struct Pattern(Vec<Part>);
 
 impl Pattern {
     /// Returns the compiled pattern, from a per-thread cache.
-    pub fn of(text: &str) -> Result<Rc<Self>, String> {
+    pub fn of(text: &str) -> Result<Rc<Self>, TimeError> {
         thread_local! {
             static KNOWN: RefCell<HashMap<String, Rc<Pattern>>> = RefCell::default();
         }
@@ -48,30 +49,30 @@ impl Pattern {
         })
     }
 
-    fn parse(pattern: &str) -> Result<Self, String> {
+    fn parse(pattern: &str) -> Result<Self, TimeError> {
         if pattern.chars().count() > 1000 {
-            return Err("Invalid date format: it has more than 1000 characters".to_owned());
+            return Err(TimeError::new("Invalid date format: it has more than 1000 characters"));
         }
         let parts = syntax::split(pattern, Dialect::Formatter);
-        parts.map(Self).map_err(|why| format!("Invalid date format '{pattern}': {why}"))
+        parts.map(Self).map_err(|why| TimeError::new(format!("Invalid date format '{pattern}': {why}")))
     }
 
     /// Formats a timestamp in the zone's local time.
-    pub fn format(&self, millis: i64, zone: Zone) -> Result<String, String> {
+    pub fn format(&self, millis: i64, zone: Zone) -> Result<String, TimeError> {
         write::format(&self.0, Dialect::Formatter, millis, &zone)
     }
 
     /// Parses the start of a text.
-    pub fn read_start(&self, text: &str) -> Result<Found, String> {
+    pub fn read_start(&self, text: &str) -> Result<Found, TimeError> {
         let mut found = Found::default();
         found.read_parts(&self.0, text).ok_or_else(|| format!("Text '{text}' could not be parsed"))?;
         Ok(found)
     }
 
     /// Parses a whole text.
-    pub fn read(&self, text: &str) -> Result<Found, String> {
+    pub fn read(&self, text: &str) -> Result<Found, TimeError> {
         let mut found = Found::default();
-        let wrong = |at: usize| format!("Text '{text}' could not be parsed at index {at}");
+        let wrong = |at: usize| TimeError::new(format!("Text '{text}' could not be parsed at index {at}"));
         let rest = found.read_parts(&self.0, text).ok_or_else(|| wrong(0))?;
         if rest.is_empty() { Ok(found) } else { Err(wrong(text.len() - rest.len())) }
     }

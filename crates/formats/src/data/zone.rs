@@ -3,6 +3,8 @@
 use jiff::Timestamp;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
+use crate::data::TimeError;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Zone {
     /// The UTC offset in seconds.
@@ -14,7 +16,7 @@ pub const UTC: Zone = Zone::Fixed(0);
 
 impl Zone {
     /// Parses `Europe/Paris`, `+0200`, `+02:00`, `GMT+2` or `Z`.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, TimeError> {
         if let Some(seconds) = fixed(text) {
             return Ok(Self::Fixed(seconds));
         }
@@ -30,7 +32,7 @@ impl Zone {
             }
         }
         let place = TimeZone::get(text).ok().filter(|place| place.iana_name() == Some(text));
-        place.map(Self::Place).ok_or_else(|| format!("Unknown or invalid time zone: {text}"))
+        place.map(Self::Place).ok_or_else(|| TimeError::new(format!("Unknown or invalid time zone: {text}")))
     }
 
     /// Like [`Self::parse`], but also accepts common abbreviations as fixed offsets.

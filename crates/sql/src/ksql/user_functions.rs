@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::data::types::SqlType;
 use crate::data::user_function::{Body, UserFunction};
 use crate::data::value::Value;
-use crate::error::{Error, Result};
+use crate::error::{Error, EvaluationError, Result};
 use crate::expression::{Env, compile, compile_as};
 use crate::ksql::catalog::Catalog;
 use crate::ksql::streaming_query::{Part, Scope, Slot};
@@ -36,7 +36,7 @@ impl Function {
             if is_of(&value, &kind) {
                 Ok(value)
             } else {
-                Err(format!("it returned {value:?} instead of {kind}"))
+                Err(EvaluationError::new(format!("it returned {value:?} instead of {kind}")))
             }
         });
         Self(Arc::new(UserFunction {

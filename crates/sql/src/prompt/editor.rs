@@ -158,8 +158,8 @@ fn history() -> Option<std::path::PathBuf> {
 }
 
 impl Editor {
-    pub(super) fn open(names: Vec<String>) -> Result<Self, String> {
-        let mut editor = rustyline::Editor::new().map_err(|error| error.to_string())?;
+    pub(super) fn open(names: Vec<String>) -> Result<Self, ReadlineError> {
+        let mut editor = rustyline::Editor::new()?;
         editor.set_helper(Some(Known(names)));
         if let Some(file) = history() {
             let _ = editor.load_history(&file);

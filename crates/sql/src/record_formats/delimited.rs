@@ -6,6 +6,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use formats::codec::CodecError;
 
 use super::Codec;
 use crate::data::cast;
@@ -42,7 +43,7 @@ fn show(value: &Value) -> String {
 }
 
 impl Codec for Delimited {
-    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
+    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, CodecError> {
         let mut line = String::new();
         for (place, value) in values.iter().enumerate() {
             if place > 0 {
@@ -64,35 +65,40 @@ impl Codec for Delimited {
         values.len() == 1 && values[0].is_null()
     }
 
-    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {
+    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, CodecError> {
         let line = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
         let line = line.strip_prefix('\u{feff}').unwrap_or(line);
         let fields = split(line.trim_end_matches(['\r', '\n']), self.delimiter)?;
         if fields.len() != self.kinds.len() {
-            return Err(format!(
+            return Err(CodecError::new(format!(
                 "Unexpected field count, csvFields:{} schemaFields:{}",
                 fields.len(),
                 self.kinds.len()
-            ));
+            )));
         }
         fields.into_iter().zip(&self.kinds).map(|((text, quoted), kind)| parse(&text, quoted, kind)).collect()
     }
 }
 
-fn parse(text: &str, quoted: bool, kind: &SqlType) -> Result<Value, String> {
+fn parse(text: &str, quoted: bool, kind: &SqlType) -> Result<Value, CodecError> {
     if text.is_empty() && !quoted {
         return Ok(Value::Null);
     }
-    let number =
-        || text.trim().parse::<i64>().map_err(|_| format!("'{text}' is not a valid {}", kind.base()));
-    let small =
-        || i32::try_from(number()?).map_err(|_| format!("'{text}' is out of range for {}", kind.base()));
+    let number = || {
+        text.trim()
+            .parse::<i64>()
+            .map_err(|_| CodecError::new(format!("'{text}' is not a valid {}", kind.base())))
+    };
+    let small = || {
+        i32::try_from(number()?)
+            .map_err(|_| CodecError::new(format!("'{text}' is out of range for {}", kind.base())))
+    };
     Ok(match kind {
         SqlType::Bytes => Value::Bytes(BASE64.decode(text).map_err(|error| error.to_string())?.into()),
         SqlType::Date => Value::Date(small()?),
         SqlType::Time => match small()? {
             millis @ 0..86_400_000 => Value::Time(millis),
-            _ => return Err(format!("'{text}' is out of range for TIME")),
+            _ => return Err(CodecError::new(format!("'{text}' is out of range for TIME"))),
         },
         SqlType::Timestamp => Value::Timestamp(number()?),
         // Databases export booleans as digits. Words are read as by CAST.
@@ -102,7 +108,7 @@ fn parse(text: &str, quoted: bool, kind: &SqlType) -> Result<Value, String> {
 }
 
 /// Splits a line into fields, each with whether it was quoted.
-fn split(line: &str, delimiter: char) -> Result<Vec<(String, bool)>, String> {
+fn split(line: &str, delimiter: char) -> Result<Vec<(String, bool)>, CodecError> {
     let mut fields = Vec::new();
     let mut chars = line.chars().peekable();
     loop {
@@ -114,7 +120,7 @@ fn split(line: &str, delimiter: char) -> Result<Vec<(String, bool)>, String> {
                     Some('"') if chars.next_if_eq(&'"').is_some() => field.push('"'),
                     Some('"') => break,
                     Some(c) => field.push(c),
-                    None => return Err("a quoted value has no end".to_owned()),
+                    None => return Err(CodecError::new("a quoted value has no end")),
                 }
             }
         }

@@ -6,6 +6,7 @@
 //! ```
 
 use bytes::Bytes;
+use formats::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
 use super::schema_registry::{Readers, SchemasRef};
@@ -88,7 +89,7 @@ impl Enveloped {
     }
 
     /// Returns `None` for a delete event.
-    fn open(&self, bytes: &Bytes) -> Result<Option<Value>, String> {
+    fn open(&self, bytes: &Bytes) -> Result<Option<Value>, CodecError> {
         let mut inner = Value::Struct(self.outer.read(bytes)?.into());
         if self.envelopes.has_schema
             && let Value::Struct(parts) = &inner
@@ -96,25 +97,25 @@ impl Enveloped {
             inner = parts[0].clone();
         }
         match &inner {
-            Value::Null => Err("it has no payload".to_owned()),
+            Value::Null => Err(CodecError::new("it has no payload")),
             _ if !self.envelopes.is_change_event => Ok(Some(inner)),
             Value::Struct(event) if event[1].as_str() == Some("d") => Ok(None),
             Value::Struct(event) if !event[0].is_null() => Ok(Some(event[0].clone())),
-            _ => Err("it is not the change event of a row".to_owned()),
+            _ => Err(CodecError::new("it is not the change event of a row")),
         }
     }
 }
 
 impl Codec for Enveloped {
     /// Only keys are written, to find their partitions.
-    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
+    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, CodecError> {
         if self.envelopes.is_change_event {
-            return Err("change events cannot be written".to_owned());
+            return Err(CodecError::new("change events cannot be written"));
         }
         self.outer.write(&[if self.is_wrapped { Value::Struct(values.into()) } else { values[0].clone() }])
     }
 
-    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {
+    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, CodecError> {
         Ok(match self.open(bytes)? {
             None => self.delete_marker.values(),
             Some(Value::Struct(values)) if self.is_wrapped => values.to_vec(),
@@ -122,7 +123,7 @@ impl Codec for Enveloped {
         })
     }
 
-    fn add_prefix(&self, data: &Bytes, header: &[u8]) -> Result<Bytes, String> {
+    fn add_prefix(&self, data: &Bytes, header: &[u8]) -> Result<Bytes, CodecError> {
         self.outer.add_prefix(data, header)
     }
 
@@ -135,11 +136,11 @@ impl Codec for Enveloped {
 pub(super) struct CapturedKey(pub(super) Readers);
 
 impl Codec for CapturedKey {
-    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
+    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, CodecError> {
         Ok(values[0].as_str().map(|text| text.to_owned().into()))
     }
 
-    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {
+    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, CodecError> {
         let text = match bytes.first() {
             Some(0) => self.0.to_json(bytes, None).map(Value::text),
             _ => std::str::from_utf8(bytes).ok().map(Value::text),

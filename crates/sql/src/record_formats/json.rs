@@ -1,6 +1,7 @@
 //! The JSON format: an object with all columns, or a single unwrapped value.
 
 use bytes::Bytes;
+use formats::codec::CodecError;
 use formats::codec::json::{read_fields, write_fields};
 pub(crate) use formats::codec::json::{read_value, write_value};
 
@@ -23,7 +24,7 @@ impl Json {
 }
 
 impl Codec for Json {
-    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
+    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, CodecError> {
         let mut out = String::with_capacity(32 * values.len());
         if self.wrapped {
             write_fields(&mut out, &self.columns, values, false);
@@ -35,7 +36,7 @@ impl Codec for Json {
         Ok(Some(out.into()))
     }
 
-    fn write_transient(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
+    fn write_transient(&self, values: &[Value]) -> Result<Option<Bytes>, CodecError> {
         if !self.wrapped {
             return self.write(values);
         }
@@ -50,12 +51,12 @@ impl Codec for Json {
         !self.wrapped && values[0].is_null()
     }
 
-    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {
+    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, CodecError> {
         let mut values = Vec::new();
         self.read_used(bytes, &[], &mut values).map(|()| values)
     }
 
-    fn read_used(&self, bytes: &Bytes, used: &[bool], values: &mut Vec<Value>) -> Result<(), String> {
+    fn read_used(&self, bytes: &Bytes, used: &[bool], values: &mut Vec<Value>) -> Result<(), CodecError> {
         let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         if !self.wrapped {

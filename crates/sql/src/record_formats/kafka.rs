@@ -1,6 +1,7 @@
 //! The KAFKA format: a single number, string or byte array, as written by Kafka's serializers.
 
 use bytes::Bytes;
+use formats::codec::CodecError;
 
 use super::Codec;
 use crate::data::types::SqlType;
@@ -13,7 +14,7 @@ impl Codec for Kafka {
         true
     }
 
-    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
+    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, CodecError> {
         Ok(match values.first() {
             None | Some(Value::Null) => None,
             Some(Value::Integer(number)) => Some(Bytes::copy_from_slice(&number.to_be_bytes())),
@@ -21,13 +22,15 @@ impl Codec for Kafka {
             Some(Value::Double(number)) => Some(Bytes::copy_from_slice(&number.to_be_bytes())),
             Some(Value::String(text)) => Some(Bytes::copy_from_slice(text.as_bytes())),
             Some(Value::Bytes(bytes)) => Some(bytes.clone()),
-            Some(other) => return Err(format!("the KAFKA format cannot hold {other:?}")),
+            Some(other) => return Err(CodecError::new(format!("the KAFKA format cannot hold {other:?}"))),
         })
     }
 
-    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {
-        fn array<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
-            bytes.try_into().map_err(|_| format!("{} bytes where {N} are expected", bytes.len()))
+    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, CodecError> {
+        fn array<const N: usize>(bytes: &[u8]) -> Result<[u8; N], CodecError> {
+            bytes
+                .try_into()
+                .map_err(|_| CodecError::new(format!("{} bytes where {N} are expected", bytes.len())))
         }
         let Some(kind) = &self.0 else { return Ok(Vec::new()) };
         Ok(vec![match kind {
@@ -39,7 +42,7 @@ impl Codec for Kafka {
         }])
     }
 
-    fn read_used(&self, bytes: &Bytes, used: &[bool], values: &mut Vec<Value>) -> Result<(), String> {
+    fn read_used(&self, bytes: &Bytes, used: &[bool], values: &mut Vec<Value>) -> Result<(), CodecError> {
         if used == [false] && self.0 == Some(SqlType::String) && bytes.is_ascii() {
             values.clear();
             values.push(Value::Null);

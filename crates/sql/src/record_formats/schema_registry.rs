@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use base::sync::Mutex;
 use bytes::Bytes;
+use formats::codec::CodecError;
 use formats::codec::adapt::{adapt, expressible, fits};
 use formats::codec::resolution::{Resolution, Shape};
 pub(crate) use formats::codec::wire_format::infer;
@@ -123,7 +124,7 @@ impl Readers {
     }
 
     /// Returns the numeric id, by which a schema is authorized and cached.
-    pub(crate) fn number(&self, id: SchemaId) -> Result<i32, String> {
+    pub(crate) fn number(&self, id: SchemaId) -> Result<i32, CodecError> {
         let guid = match id {
             SchemaId::Number(number) => return Ok(number),
             SchemaId::Guid(guid) => guid,
@@ -136,7 +137,7 @@ impl Readers {
         Ok(number)
     }
 
-    fn schema(&self, id: i32) -> Result<Arc<Prepared>, String> {
+    fn schema(&self, id: i32) -> Result<Arc<Prepared>, CodecError> {
         if let Some(known) = self.known.lock().get(&id) {
             return Ok(known.clone());
         }
@@ -146,7 +147,7 @@ impl Readers {
     }
 
     /// Finds the schema of a key or value. `header` is the value of its schema id header.
-    fn look_up(&self, data: &Bytes, header: Option<&[u8]>) -> Result<Written, String> {
+    fn look_up(&self, data: &Bytes, header: Option<&[u8]>) -> Result<Written, CodecError> {
         let frame = parse_frame(data, header)?;
         let id = self.number(frame.id)?;
         let writer = self.schema(id)?;
@@ -164,7 +165,7 @@ impl Readers {
 
     /// Returns a value with a prefix, and the type that its schema gives it.
     #[cfg(feature = "analytics")]
-    pub(crate) fn read(&self, bytes: &Bytes) -> Result<(Value, SqlType), String> {
+    pub(crate) fn read(&self, bytes: &Bytes) -> Result<(Value, SqlType), CodecError> {
         let written = self.look_up(bytes, None)?;
         written.writer.read_record(written.payload)
     }
@@ -191,7 +192,7 @@ struct Written {
 
 impl Written {
     /// Returns the value and its type. JSON is read as `wanted`, the others as their schemas say.
-    fn read(&self, wanted: &SqlType, has_length_prefix: bool) -> Result<(Value, SqlType), String> {
+    fn read(&self, wanted: &SqlType, has_length_prefix: bool) -> Result<(Value, SqlType), CodecError> {
         let payload = self.payload.clone();
         let payload = if has_length_prefix { payload } else { self.writer.add_length(payload) };
         self.writer.read(payload, Some(wanted))
@@ -299,7 +300,7 @@ impl Registered {
     }
 
     /// The schema with the declared id, else SQL's own if it is registered, else the subject's newest.
-    fn writer(&self) -> Result<&Writer, String> {
+    fn writer(&self) -> Result<&Writer, CodecError> {
         if let Some(known) = self.writer.get() {
             return Ok(known);
         }
@@ -321,7 +322,7 @@ impl Registered {
     }
 
     /// `kind` is the type of what the writer schema has decoded.
-    fn resolved(&self, written: &Written, kind: &SqlType) -> Result<Arc<Resolved>, String> {
+    fn resolved(&self, written: &Written, kind: &SqlType) -> Result<Arc<Resolved>, CodecError> {
         let Written { id, writer, payload } = written;
         let message = writer.message(&mut payload.clone())?;
         let key = (*id, message.as_ref().map_or("", |message| message.full_name()).to_owned());
@@ -373,7 +374,7 @@ impl Registered {
     }
 
     /// The schema of the columns.
-    fn definition(&self, annotated: bool) -> Result<String, String> {
+    fn definition(&self, annotated: bool) -> Result<String, CodecError> {
         let (kind, name) = (self.row_type(), self.encoding.full_name.as_deref());
         match self.kind {
             Kind::Avro => avro::define(&kind, name),
@@ -384,7 +385,7 @@ impl Registered {
 }
 
 impl Codec for Registered {
-    fn add_prefix(&self, data: &Bytes, header: &[u8]) -> Result<Bytes, String> {
+    fn add_prefix(&self, data: &Bytes, header: &[u8]) -> Result<Bytes, CodecError> {
         let written = self.readers.look_up(data, Some(header))?;
         let mut record = SchemaId::Number(written.id).to_bytes();
         record.extend_from_slice(&written.payload);
@@ -397,7 +398,7 @@ impl Codec for Registered {
         self.resolved(&written, &kind).ok()?.resolution.omitted_field(&kind, used)
     }
 
-    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
+    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, CodecError> {
         if self.is_null(values) {
             return Ok(None);
         }
@@ -414,7 +415,7 @@ impl Codec for Registered {
         }
     }
 
-    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {
+    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, CodecError> {
         let written = self.readers.look_up(bytes, None)?;
         let (row, kind) = written.read(&self.row_type(), self.encoding.has_length_prefix)?;
         let resolved = self.resolved(&written, &kind)?;
@@ -453,7 +454,7 @@ pub(super) struct Bare {
 }
 
 impl Bare {
-    pub(super) fn new(columns: &[Field], nulls: Nulls) -> Result<Self, String> {
+    pub(super) fn new(columns: &[Field], nulls: Nulls) -> Result<Self, CodecError> {
         let kind = SqlType::Struct(columns.into());
         let text = protobuf::define(&kind, None, nulls)?;
         let schema = Schema::parse(Kind::Protobuf, &text, &[]).map_err(|error| error.message)?;
@@ -463,7 +464,7 @@ impl Bare {
 }
 
 impl Codec for Bare {
-    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, String> {
+    fn write(&self, values: &[Value]) -> Result<Option<Bytes>, CodecError> {
         let mut out = Vec::new();
         let row = adapt(&Value::Struct(values.into()), &self.columns, &protobuf::infer(&self.message)?)?;
         protobuf::write(&mut out, &row, &self.message)?;
@@ -478,11 +479,11 @@ impl Codec for Bare {
         Some(Layout::of_protobuf(&[], self.message.clone(), &resolution.into(), used))
     }
 
-    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, String> {
+    fn read(&self, bytes: &Bytes) -> Result<Vec<Value>, CodecError> {
         let row = protobuf::read(bytes.clone(), &self.message)?;
         match adapt(&row, &protobuf::infer(&self.message)?, &self.columns)? {
             Value::Struct(values) => Ok(values.to_vec()),
-            _ => Err("a message without fields".to_owned()),
+            _ => Err(CodecError::new("a message without fields")),
         }
     }
 }

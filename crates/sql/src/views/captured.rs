@@ -6,6 +6,7 @@ use serde_json::Value as Json;
 use standard_sql::Name;
 use standard_sql::views::{Type, TypedColumn, Unit};
 
+use crate::error::{Error, Result};
 use crate::ksql::catalog::Source;
 use crate::record_formats::schema_registry::SchemasRef;
 use crate::syntax::statement::Kind;
@@ -120,9 +121,13 @@ impl Captured {
         &self,
         earlier: &Self,
         used: impl IntoIterator<Item = &'a TypedColumn>,
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         if self.key != earlier.key {
-            return Err(format!("The key of {} has changed. {}", self.name, Self::CHANGE_ADVICE));
+            return Err(Error::statement(format!(
+                "The key of {} has changed. {}",
+                self.name,
+                Self::CHANGE_ADVICE
+            )));
         }
         let is_kept = |column: &TypedColumn| {
             self.columns.contains(column)
@@ -131,6 +136,11 @@ impl Captured {
         let Some(column) = used.into_iter().find(|column| !is_kept(column)) else { return Ok(()) };
         let exists = self.columns.iter().any(|own| own.name == column.name);
         let change = if exists { "has another type now" } else { "was dropped or renamed" };
-        Err(format!("The column {} of {} {change}. {}", column.name, self.name, Self::CHANGE_ADVICE))
+        Err(Error::statement(format!(
+            "The column {} of {} {change}. {}",
+            column.name,
+            self.name,
+            Self::CHANGE_ADVICE
+        )))
     }
 }

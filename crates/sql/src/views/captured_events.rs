@@ -1,6 +1,7 @@
 //! Reads the row in a change event of a captured table, from JSON or from Avro.
 
 use bytes::Bytes;
+use formats::codec::CodecError;
 use formats::codec::json::{members, write_value};
 use formats::data::decimal::{Decimal, Rounding};
 use num_bigint::BigInt;
@@ -34,18 +35,21 @@ impl EventReader {
     }
 
     /// Returns `None` for a delete. A column that is newer than the event is null.
-    pub(crate) fn read(&self, event: &Bytes) -> Result<Option<Vec<Value>>, String> {
+    pub(crate) fn read(&self, event: &Bytes) -> Result<Option<Vec<Value>>, CodecError> {
         if event.first() == Some(&0) { self.read_avro(event) } else { self.read_json(event) }
     }
 
-    fn missing_value(&self, column: &TypedColumn) -> Result<Value, String> {
+    fn missing_value(&self, column: &TypedColumn) -> Result<Value, CodecError> {
         if self.key.contains(&column.name) {
-            return Err(format!("it is older than the key column {}; see `ottla status`", column.name));
+            return Err(CodecError::new(format!(
+                "it is older than the key column {}; see `ottla status`",
+                column.name
+            )));
         }
         Ok(Value::Null)
     }
 
-    fn read_json(&self, event: &[u8]) -> Result<Option<Vec<Value>>, String> {
+    fn read_json(&self, event: &[u8]) -> Result<Option<Vec<Value>>, CodecError> {
         let parts = members(std::str::from_utf8(event).map_err(|_| NO_EVENT)?).map_err(|_| NO_EVENT)?;
         let (_, after) = parts.iter().find(|(name, _)| name == "after").ok_or(NO_EVENT)?;
         if after.get() == "null" {
@@ -65,7 +69,7 @@ impl EventReader {
         self.columns.iter().map(value).collect::<Result<_, _>>().map(Some)
     }
 
-    fn read_avro(&self, event: &Bytes) -> Result<Option<Vec<Value>>, String> {
+    fn read_avro(&self, event: &Bytes) -> Result<Option<Vec<Value>>, CodecError> {
         // The error could show a schema that the reader may not see.
         let (event, kind) =
             self.readers.read(event).map_err(|_| "it is not Avro with a schema of this server's registry")?;

@@ -1,6 +1,11 @@
-//! Statement errors and their positions.
+//! The errors of statements, with their positions, and the errors of evaluating an expression for a row.
 
 use std::fmt;
+
+use formats::codec::CodecError;
+use formats::data::{CastError, TimeError};
+
+use crate::budget::Exceeded;
 
 /// The category of an error. It determines the REST API's error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +88,11 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+formats::message_error! {
+    /// Why an expression or a function has no value for a row. Unlike an [`Error`], this does not fail the statement.
+    pub struct EvaluationError from CastError, TimeError, CodecError, Exceeded;
+}
 
 /// Returns ` Did you mean NAME?` if one of the names is similar.
 pub fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {

@@ -26,7 +26,7 @@ use crate::data::cast;
 use crate::data::types::{SqlType, shown};
 use crate::data::value::Value;
 use crate::data::zone::Zone;
-use crate::error::{Error, Result, did_you_mean};
+use crate::error::{Error, EvaluationError, Result, did_you_mean};
 use crate::syntax::expression::Expression;
 
 /// The evaluation environment: the row, and the arguments of enclosing lambdas.
@@ -36,7 +36,7 @@ pub struct Env<'a> {
     pub variables: &'a [Value],
 }
 
-pub type Evaluate = Arc<dyn Fn(&Env<'_>) -> Result<Value, String> + Send + Sync>;
+pub type Evaluate = Arc<dyn Fn(&Env<'_>) -> Result<Value, EvaluationError> + Send + Sync>;
 
 /// A compiled expression.
 #[derive(Clone)]
@@ -63,7 +63,7 @@ impl std::fmt::Debug for Compiled {
 impl Compiled {
     pub fn new(
         kind: SqlType,
-        run: impl Fn(&Env<'_>) -> Result<Value, String> + Send + Sync + 'static,
+        run: impl Fn(&Env<'_>) -> Result<Value, EvaluationError> + Send + Sync + 'static,
     ) -> Self {
         Self { kind: Some(kind), run: Arc::new(run), operand: None }
     }
@@ -107,7 +107,7 @@ impl Compiled {
     fn timed(self) -> Self {
         let run = self.run;
         let timed = move |env: &Env<'_>| {
-            budget::spend(budget::CALL_STEPS).map_err(String::from).and_then(|()| run(env))
+            budget::spend(budget::CALL_STEPS).map_err(EvaluationError::from).and_then(|()| run(env))
         };
         Self { run: Arc::new(timed), ..self }
     }
@@ -121,7 +121,7 @@ impl Compiled {
             });
         }
         (self.run)(&Env { row, variables: &[] }).unwrap_or_else(|error| {
-            problem(error);
+            problem(error.into());
             Value::Null
         })
     }

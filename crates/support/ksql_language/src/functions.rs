@@ -23,7 +23,7 @@ use std::sync::{LazyLock, OnceLock};
 use crate::budget;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
-use crate::error::{Error, Result, did_you_mean};
+use crate::error::{Error, EvaluationError, Result, did_you_mean};
 pub use maps::map;
 use signature::{Signature, resolve};
 
@@ -69,7 +69,7 @@ impl Call<'_> {
     }
 }
 
-pub type Evaluate = fn(&Call<'_>) -> Result<Value, String>;
+pub type Evaluate = fn(&Call<'_>) -> Result<Value, EvaluationError>;
 
 /// How a function treats null arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -200,18 +200,18 @@ fn array(items: Vec<Value>) -> Value {
 }
 
 /// Collects many small strings or byte strings, and stops when they exceed the row's budget.
-fn pieces(items: impl IntoIterator<Item = Result<Value, String>>) -> Result<Value, String> {
+fn pieces(items: impl IntoIterator<Item = Result<Value, EvaluationError>>) -> Result<Value, EvaluationError> {
     let mut bytes = 0;
-    let reserved = |item: Result<Value, String>| {
+    let reserved = |item: Result<Value, EvaluationError>| {
         let item = item?;
         bytes += budget::ITEM + item.as_str().map_or(0, str::len);
         budget::reserve(bytes)?;
         Ok(item)
     };
-    items.into_iter().map(reserved).collect::<Result<_, String>>().map(array)
+    items.into_iter().map(reserved).collect::<Result<_, EvaluationError>>().map(array)
 }
 
-fn text_array(items: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Value, String> {
+fn text_array(items: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Value, EvaluationError> {
     pieces(items.into_iter().map(|item| Ok(Value::text(item))))
 }
 

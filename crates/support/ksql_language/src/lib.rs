@@ -21,7 +21,7 @@ pub mod script;
 pub mod syntax;
 pub mod table_functions;
 
-pub use error::{Error, ErrorKind, Result};
+pub use error::{Error, ErrorKind, EvaluationError, Result};
 pub use schemaless_filter::{Candidate, FieldPath, Predicate};
 
 /// The stack size for threads that run a server or a prompt. Syntax trees are processed recursively and may

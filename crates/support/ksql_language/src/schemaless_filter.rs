@@ -16,7 +16,7 @@ use serde_json::value::RawValue;
 
 use crate::data::types::SqlType;
 use crate::data::value::Value;
-use crate::error::{Error, Result};
+use crate::error::{Error, EvaluationError, Result};
 use crate::expression::{Compiled, compile, problems};
 use crate::syntax::expression::Expression;
 
@@ -193,13 +193,13 @@ impl Predicate {
     ///
     /// # Errors
     /// Why the condition cannot be evaluated for this record, such as a string where a number is compared.
-    pub fn matches(&mut self, record: &impl Candidate) -> Result<bool, String> {
+    pub fn matches(&mut self, record: &impl Candidate) -> Result<bool, EvaluationError> {
         self.evaluate(record)
     }
 
     /// Not generic, so that it is compiled with this crate's optimization level.
     #[inline(never)]
-    fn evaluate(&mut self, record: &dyn Candidate) -> Result<bool, String> {
+    fn evaluate(&mut self, record: &dyn Candidate) -> Result<bool, EvaluationError> {
         self.keep_example(record);
         let (mut key_members, mut value_members) = (None, None);
         self.shapes.clear();
@@ -223,7 +223,9 @@ impl Predicate {
                 Column::Key(path) => field(find_in_root(record.key(), &mut key_members, path))?,
                 Column::Value(path) => match record.value() {
                     Some(value) if !value.trim_start().starts_with('{') => {
-                        return Err("the value is not a JSON object; use ROWVALUE for its text".to_owned());
+                        return Err(EvaluationError::new(
+                            "the value is not a JSON object; use ROWVALUE for its text",
+                        ));
                     }
                     value => field(find_in_root(value, &mut value_members, path))?,
                 },
@@ -262,9 +264,9 @@ impl Predicate {
             {
                 false
             }
-            Err(error) => return Err(error.message.clone()),
+            Err(error) => return Err(EvaluationError::new(&error.message)),
         };
-        problems().pop().filter(|_| !holds).map_or(Ok(holds), Err)
+        problems().pop().filter(|_| !holds).map_or(Ok(holds), |problem| Err(problem.into()))
     }
 
     fn compile(&self) -> Result<Compiled> {
@@ -412,7 +414,7 @@ fn scalar(json: &str) -> Scalar {
     }
 }
 
-fn typed(json: &str) -> Result<(Shape, Value), String> {
+fn typed(json: &str) -> Result<(Shape, Value), EvaluationError> {
     let shape = if json.starts_with('[') {
         let items: Vec<&RawValue> = serde_json::from_str(json).map_err(|error| error.to_string())?;
         let common = items.iter().map(|item| scalar(item.get())).fold(Scalar::Null, |common, item| {

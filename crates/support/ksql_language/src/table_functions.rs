@@ -4,12 +4,12 @@ use std::sync::OnceLock;
 
 use crate::data::types::SqlType;
 use crate::data::value::Value;
-use crate::error::Result;
+use crate::error::{EvaluationError, Result};
 use crate::functions::Call;
 use crate::functions::signature::{parse, resolve};
 
 /// Returns one value for each output row.
-pub type TableFunction = fn(&Call<'_>) -> Result<Vec<Value>, String>;
+pub type TableFunction = fn(&Call<'_>) -> Result<Vec<Value>, EvaluationError>;
 
 /// Name, signatures and implementation.
 pub type Definition = (&'static str, &'static str, TableFunction);
@@ -51,10 +51,13 @@ pub fn table_function(name: &str, arguments: &[Option<SqlType>]) -> Result<(Tabl
 const COLUMNS_MAX: usize = 20;
 
 /// Returns all combinations of each element and null. A null element has only one variant.
-fn cube(value: &Value) -> Result<Vec<Value>, String> {
+fn cube(value: &Value) -> Result<Vec<Value>, EvaluationError> {
     let Some(items) = value.as_array() else { return Ok(Vec::new()) };
     if items.len() > COLUMNS_MAX {
-        return Err(format!("the array has {} items, and the limit is {COLUMNS_MAX}", items.len()));
+        return Err(EvaluationError::new(format!(
+            "the array has {} items, and the limit is {COLUMNS_MAX}",
+            items.len()
+        )));
     }
     let known: Vec<usize> = (0..items.len()).filter(|place| !items[*place].is_null()).collect();
     crate::budget::charge((1 << known.len()) * size_of_val(&items[..]))?;

@@ -2,7 +2,7 @@ use super::*;
 
 const DRAFT_7: &str = "http://json-schema.org/draft-07/schema#";
 
-fn check(schema: &Json, value: &Json) -> Result<(), String> {
+fn check(schema: &Json, value: &Json) -> Result<(), CodecError> {
     let verdict = Validator::new(schema, &BTreeMap::new())?.validate(value);
     let interruptible = Validator::interruptible(schema, &BTreeMap::new())?;
     assert!(interruptible.interruptible.is_some(), "{schema}");

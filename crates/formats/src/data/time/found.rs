@@ -3,6 +3,7 @@
 use super::DAY;
 use super::local::{MONTHS, WEEKDAYS};
 use super::syntax::{Dialect, FieldReader, strip_name};
+use crate::data::TimeError;
 use crate::data::calendar::Date;
 use crate::data::zone::{self, Zone};
 
@@ -97,7 +98,7 @@ impl FieldReader for Found {
 
 impl Found {
     /// Returns the days since the epoch. Missing fields default to those of 1970-01-01.
-    pub fn date(&self) -> Result<i32, String> {
+    pub fn date(&self) -> Result<i32, TimeError> {
         let year = self.year.unwrap_or(1970).into();
         let date = match self.ordinal {
             Some(ordinal) => Date::new(year, 1, 1)
@@ -109,12 +110,12 @@ impl Found {
     }
 
     /// Returns the milliseconds since midnight.
-    pub fn time(&self) -> Result<i32, String> {
+    pub fn time(&self) -> Result<i32, TimeError> {
         let hour = self.hour.unwrap_or(0);
         let hour = hour + if self.afternoon == Some(true) && hour < 12 { 12 } else { 0 };
         let (minute, second) = (self.minute.unwrap_or(0), self.second.unwrap_or(0));
         if hour > 23 || minute > 59 || second > 59 {
-            return Err("there is no such time".to_owned());
+            return Err(TimeError::new("there is no such time"));
         }
         Ok(((hour * 60 + minute) * 60 + second) as i32 * 1000 + (self.nanos.unwrap_or(0) / 1_000_000) as i32)
     }
@@ -128,7 +129,7 @@ impl Found {
     }
 
     /// Returns the timestamp. `otherwise` is the zone if the text has none.
-    pub fn moment(&self, otherwise: Zone) -> Result<i64, String> {
+    pub fn moment(&self, otherwise: Zone) -> Result<i64, TimeError> {
         let local = i64::from(self.date()?) * DAY + i64::from(self.time()?);
         let moment = self.zone.as_ref().unwrap_or(&otherwise).at_local(local);
         // PST in July means Pacific time, but MST in July is meant literally in Arizona.

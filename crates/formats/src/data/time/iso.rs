@@ -1,14 +1,18 @@
 //! The ISO 8601 forms of SQL literals and casts.
 
 use super::{DAY, Found};
+use crate::data::TimeError;
 use crate::data::calendar::{Date, clock};
 use crate::data::loss::Loss;
 use crate::data::zone::{UTC, Zone};
 
 /// Parses `2018-01-01T00:00:00.000+0100`, or a prefix with at least the year. The default zone is UTC.
-pub fn timestamp(text: &str) -> Result<i64, String> {
-    let wrong =
-        || format!("Failed to parse timestamp '{text}': use the form yyyy-MM-dd'T'HH:mm:ss.SSS[+hhmm]");
+pub fn timestamp(text: &str) -> Result<i64, TimeError> {
+    let wrong = || {
+        TimeError::new(format!(
+            "Failed to parse timestamp '{text}': use the form yyyy-MM-dd'T'HH:mm:ss.SSS[+hhmm]"
+        ))
+    };
     let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, ""));
     let zone_at = time.find(['+', '-', 'Z', 'z']).unwrap_or(time.len());
     let (time, zone_text) = time.split_at(zone_at);
@@ -25,8 +29,8 @@ pub fn timestamp(text: &str) -> Result<i64, String> {
 }
 
 /// Parses `2018-01-31`, `2018-01` or `2018` to days since the epoch.
-pub fn date(text: &str) -> Result<i32, String> {
-    let wrong = || format!("Failed to parse date '{text}': use the form yyyy-MM-dd");
+pub fn date(text: &str) -> Result<i32, TimeError> {
+    let wrong = || TimeError::new(format!("Failed to parse date '{text}': use the form yyyy-MM-dd"));
     let mut parts = text.splitn(3, '-');
     let mut number = |length: usize| match parts.next() {
         None => Ok(None),
@@ -42,8 +46,8 @@ pub fn date(text: &str) -> Result<i32, String> {
 }
 
 /// Parses `13:05:00.123`, or a prefix, to milliseconds since midnight.
-pub fn time_of_day(text: &str) -> Result<i32, String> {
-    let wrong = || format!("Failed to parse time '{text}': use the form HH:mm:ss.SSS");
+pub fn time_of_day(text: &str) -> Result<i32, TimeError> {
+    let wrong = || TimeError::new(format!("Failed to parse time '{text}': use the form HH:mm:ss.SSS"));
     let (clock, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut found = Found::default();
     for (index, part) in clock.split(':').enumerate() {

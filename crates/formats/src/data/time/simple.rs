@@ -20,7 +20,7 @@ pub struct PatternError(String);
 impl SimplePattern {
     /// Compiles a pattern.
     pub fn new(pattern: &str) -> Result<Self, PatternError> {
-        syntax::split(pattern, Dialect::Simple).map(Self).map_err(PatternError)
+        syntax::split(pattern, Dialect::Simple).map(Self).map_err(|error| PatternError(error.into()))
     }
 
     /// Returns whether the pattern has a field with this letter.

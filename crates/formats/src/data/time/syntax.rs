@@ -1,5 +1,7 @@
 //! Splits a Java date pattern into literals and fields, and matches a text against those parts.
 
+use crate::data::TimeError;
+
 /// The Java class that defines the meaning of a pattern.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Dialect {
@@ -23,11 +25,11 @@ pub(super) enum Part {
 type Input<'a> = std::iter::Peekable<std::str::Chars<'a>>;
 
 /// Returns the parts of a pattern, or the reason that it is invalid.
-pub(super) fn split(pattern: &str, dialect: Dialect) -> Result<Vec<Part>, String> {
+pub(super) fn split(pattern: &str, dialect: Dialect) -> Result<Vec<Part>, TimeError> {
     section(&mut pattern.chars().peekable(), dialect, false)
 }
 
-fn section(input: &mut Input<'_>, dialect: Dialect, is_optional: bool) -> Result<Vec<Part>, String> {
+fn section(input: &mut Input<'_>, dialect: Dialect, is_optional: bool) -> Result<Vec<Part>, TimeError> {
     let mut parts = Vec::new();
     while let Some(next) = input.next() {
         match next {
@@ -36,8 +38,8 @@ fn section(input: &mut Input<'_>, dialect: Dialect, is_optional: bool) -> Result
                 match input.next() {
                     Some('\'') if input.next_if_eq(&'\'').is_none() => break,
                     Some(quoted) => push_literal(&mut parts, quoted),
-                    None if dialect == Dialect::Simple => return Err("Unterminated quote".to_owned()),
-                    None => return Err("a quote has no end".to_owned()),
+                    None if dialect == Dialect::Simple => return Err(TimeError::new("Unterminated quote")),
+                    None => return Err(TimeError::new("a quote has no end")),
                 }
             },
             '[' if dialect == Dialect::Formatter => {
@@ -51,7 +53,7 @@ fn section(input: &mut Input<'_>, dialect: Dialect, is_optional: bool) -> Result
             other => push_literal(&mut parts, other),
         }
     }
-    if is_optional { Err("a bracket has no end".to_owned()) } else { Ok(parts) }
+    if is_optional { Err(TimeError::new("a bracket has no end")) } else { Ok(parts) }
 }
 
 fn push_literal(parts: &mut Vec<Part>, literal: char) {
@@ -61,17 +63,17 @@ fn push_literal(parts: &mut Vec<Part>, literal: char) {
     }
 }
 
-fn field(letter: char, count: usize, dialect: Dialect) -> Result<Part, String> {
+fn field(letter: char, count: usize, dialect: Dialect) -> Result<Part, TimeError> {
     match dialect {
         Dialect::Formatter if letter == 'p' => Ok(Part::Pad(count)),
         Dialect::Formatter if !"GuyYQqMLwWdDFEecaBhKkHmsSAnNVvzOXxZg".contains(letter) => {
-            Err(format!("Unknown pattern letter: {letter}"))
+            Err(TimeError::new(format!("Unknown pattern letter: {letter}")))
         }
         Dialect::Simple if !"GyYMLwWdDFuEaHkKhmsSzZX".contains(letter) => {
-            Err(format!("Illegal pattern character '{letter}'"))
+            Err(TimeError::new(format!("Illegal pattern character '{letter}'")))
         }
         Dialect::Simple if letter == 'X' && count > 3 => {
-            Err(format!("invalid ISO 8601 format: length={count}"))
+            Err(TimeError::new(format!("invalid ISO 8601 format: length={count}")))
         }
         _ => Ok(Part::Field(letter, count)),
     }

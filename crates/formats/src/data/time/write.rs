@@ -2,6 +2,7 @@
 
 use super::local::{LocalTime, MONTHS, WEEKDAYS};
 use super::syntax::{Dialect, Part};
+use crate::data::TimeError;
 use crate::data::zone::{self, Zone};
 
 pub(super) const UTC_LONG_NAME: &str = "Coordinated Universal Time";
@@ -15,7 +16,12 @@ struct Writer<'a> {
 }
 
 /// Formats a timestamp in the zone's local time.
-pub(super) fn format(parts: &[Part], dialect: Dialect, millis: i64, zone: &Zone) -> Result<String, String> {
+pub(super) fn format(
+    parts: &[Part],
+    dialect: Dialect,
+    millis: i64,
+    zone: &Zone,
+) -> Result<String, TimeError> {
     let (offset, abbreviation) = zone.offset_at(millis);
     let local = millis.saturating_add(i64::from(offset) * 1000);
     let time = LocalTime::new(local, dialect).ok_or("the time is out of range")?;
@@ -28,7 +34,7 @@ pub(super) fn format(parts: &[Part], dialect: Dialect, millis: i64, zone: &Zone)
 }
 
 impl Writer<'_> {
-    fn write_parts(&self, out: &mut String, parts: &[Part]) -> Result<(), String> {
+    fn write_parts(&self, out: &mut String, parts: &[Part]) -> Result<(), TimeError> {
         let mut width = 0_usize;
         for part in parts {
             let start = out.len();
@@ -76,7 +82,7 @@ impl Writer<'_> {
         }
     }
 
-    fn zone_text(&self, letter: char, count: usize) -> Result<String, String> {
+    fn zone_text(&self, letter: char, count: usize) -> Result<String, TimeError> {
         let is_simple = self.time.dialect == Dialect::Simple;
         let offset = |has_colon| zone::shown(self.offset, if has_colon { ":" } else { "" });
         Ok(match (letter, count) {
@@ -93,7 +99,7 @@ impl Writer<'_> {
             ('X' | 'x', 1) if offset(false).ends_with("00") => offset(false)[..3].to_owned(),
             ('X' | 'x', _) => offset(count == 3 || count == 5),
             ('Z', _) => offset(count == 5),
-            _ => return Err("the pattern letters zzzz, v and B are not supported".to_owned()),
+            _ => return Err(TimeError::new("the pattern letters zzzz, v and B are not supported")),
         })
     }
 }

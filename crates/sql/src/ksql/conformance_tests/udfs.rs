@@ -6,6 +6,7 @@ use crate::aggregates::{Aggregate, Definition, Made};
 use crate::data::cast;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
+use crate::error::EvaluationError;
 use crate::functions::{Call, Evaluate, Function, Nulls};
 use crate::table_functions::TableFunction;
 
@@ -24,7 +25,7 @@ const SCALARS: &[Function] = &[
     scalar("WHENRESULT", "(INT, BOOLEAN) -> INT", if_expected),
     scalar("BAD_UDF", "(BOOLEAN) -> INT; (INT) -> STRING", |call| match call.arguments[0] {
         Value::Boolean(false) => Ok(Value::Integer(0)),
-        _ => Err("planted failure".to_owned()),
+        _ => Err(EvaluationError::new("planted failure")),
     }),
     scalar("TOSTRUCT", "(STRING) -> STRUCT<A STRING>", |call| Ok(Value::Struct(call.arguments.into()))),
     scalar(
@@ -36,12 +37,12 @@ const SCALARS: &[Function] = &[
 ];
 
 /// Returns the first argument. The second says whether the call may be evaluated at all.
-fn if_expected(call: &Call<'_>) -> Result<Value, String> {
+fn if_expected(call: &Call<'_>) -> Result<Value, EvaluationError> {
     assert_eq!(call.arguments[1], Value::Boolean(true), "a branch was evaluated that must be skipped");
     Ok(call.arguments[0].clone())
 }
 
-fn name_of_overload(call: &Call<'_>) -> Result<Value, String> {
+fn name_of_overload(call: &Call<'_>) -> Result<Value, EvaluationError> {
     let word = |kind: &Option<SqlType>| match kind {
         Some(SqlType::Integer) => "Int",
         Some(SqlType::Bigint) => "Long",
@@ -62,7 +63,7 @@ const TABLE_FUNCTIONS: &[(&str, &str, TableFunction)] = &[
         Ok(if call.has(1) { texts.collect() } else { call.arguments.to_vec() })
     }),
     ("THROWING_UDTF", "(BOOLEAN) -> BOOLEAN", |call| match call.arguments[0] {
-        Value::Boolean(true) => Err("planted failure".to_owned()),
+        Value::Boolean(true) => Err(EvaluationError::new("planted failure")),
         _ => Ok(call.arguments.to_vec()),
     }),
 ];

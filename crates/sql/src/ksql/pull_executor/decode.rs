@@ -4,6 +4,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use formats::codec::CodecError;
 use formats::data::loss::Loss;
 use streams::{BoxError, SerdeRef};
 
@@ -87,7 +88,7 @@ impl Decoder {
             return Ok(None);
         }
         if let Err(reason) = self.try_decode(record)? {
-            problems.add_unreadable(&self.source.topic, reason);
+            problems.add_unreadable(&self.source.topic, reason.into());
             return Ok(None);
         }
         Ok(Some(&self.value.2))
@@ -95,7 +96,7 @@ impl Decoder {
 
     /// Returns the row, or where and why the record is unreadable.
     #[inline]
-    pub(crate) fn try_decode(&mut self, record: &RawRecord<'_>) -> Result<Result<&[Value], String>> {
+    pub(crate) fn try_decode(&mut self, record: &RawRecord<'_>) -> Result<Result<&[Value], CodecError>> {
         let (read, loss) = Loss::during(|| self.read(record));
         self.report_losses(loss, record);
         let Place { partition, offset, .. } = record.place;
@@ -116,7 +117,7 @@ impl Decoder {
         }
         Ok(read
             .map(|()| &self.value.2[..])
-            .map_err(|error| format!("{topic}-{partition} offset {offset}: {error}")))
+            .map_err(|error| CodecError::new(format!("{topic}-{partition} offset {offset}: {error}"))))
     }
 
     /// Returns the worst loss in the used columns, after it has restored their microseconds.
@@ -194,7 +195,7 @@ impl Decoder {
         let timestamp =
             self.time.as_ref().map_or(record.place.timestamp, |time| time.find(key.as_ref(), Some(&row)));
         if timestamp < 0 && self.time.is_some() {
-            return Err("the TIMESTAMP column is null, negative or unreadable".into());
+            return Err(CodecError::new("the TIMESTAMP column is null, negative or unreadable"));
         }
         *values = row.0;
         match self.width_if_plain {

@@ -16,13 +16,14 @@ use super::super::session::Session;
 use super::super::{Server, unreachable};
 use super::responses::{Answer, Failure, JSON, read, streamed};
 use crate::budget::decoded_json_size;
+use crate::error::{Error, Result};
 use crate::ksql::catalog::Source;
 use crate::ksql::insert_values;
 use crate::server::throttle::{Quotas, record_size};
 use crate::syntax::parser::identifier;
 
 /// The pending delivery of a row, or its error.
-type Sent = Result<client::Delivery, String>;
+type Sent = Result<client::Delivery>;
 
 /// The maximum number of unacknowledged rows per request.
 const UNANSWERED_MAX: usize = 1024;
@@ -44,7 +45,7 @@ const LINE_MAX: usize = 16 * 1024 * 1024;
 
 impl Lines {
     /// A line that is too long is the last one.
-    async fn next(&mut self) -> Option<Result<Bytes, String>> {
+    async fn next(&mut self) -> Option<Result<Bytes>> {
         loop {
             if let Some(end) = self.rest[self.searched..].iter().position(|byte| *byte == b'\n') {
                 let line = self.rest.split_to(std::mem::take(&mut self.searched) + end + 1);
@@ -58,9 +59,9 @@ impl Lines {
                 let last = std::mem::take(&mut self.rest);
                 (self.is_over, self.searched, self.upload) = (true, 0, Upload::default());
                 if last.len() > LINE_MAX {
-                    return Some(Err(format!(
+                    return Some(Err(Error::statement(format!(
                         "A line can have at most {LINE_MAX} bytes. The rest of the request is not read."
-                    )));
+                    ))));
                 }
                 return (!last.iter().all(u8::is_ascii_whitespace)).then(|| Ok(last.freeze()));
             }
@@ -70,7 +71,9 @@ impl Lines {
                 Ok(None) | Err(BodyError::Incomplete) => self.is_over = true,
                 Err(error) => {
                     *self = Self { is_over: true, ..Self::default() };
-                    return Some(Err(format!("{error} The rest of the request is not read.")));
+                    return Some(Err(Error::statement(format!(
+                        "{error} The rest of the request is not read."
+                    ))));
                 }
             }
         }
@@ -88,8 +91,12 @@ pub(super) async fn insert(
         target: String,
     }
     let mut lines = Lines { body, ..Lines::default() };
-    let first =
-        lines.next().await.transpose().map_err(|error| Failure::generic(413, error))?.unwrap_or_default();
+    let first = lines
+        .next()
+        .await
+        .transpose()
+        .map_err(|error| Failure::generic(413, error.message))?
+        .unwrap_or_default();
     let Target { target } = read(&first)?;
     let name = identifier(&target);
     server.authorize_source(&session, http_server::Operation::Write, &name)?;
@@ -124,16 +131,18 @@ async fn send_rows(
         let Ok(place) = sent.reserve().await else { return };
         let sending = async {
             let record = record(&server, &target, &line?)?;
-            let record = framing.apply(record).map_err(|error| error.message)?;
+            let record = framing.apply(record)?;
             quotas.pace(QuotaType::Produce, record_size(record.key.as_ref(), record.value.as_ref())).await;
-            server.0.producer.send(record).await.map_err(|error| unreachable(error).message)
+            server.0.producer.send(record).await.map_err(unreachable)
         };
         let mut outcome: Sent = tokio::select! {
             biased;
             () = sent.closed() => return,
             outcome = sending => outcome,
         };
-        outcome.as_mut().err().into_iter().for_each(crate::error::shorten);
+        if let Err(error) = &mut outcome {
+            crate::error::shorten(&mut error.message);
+        }
         place.send(outcome);
     }
 }
@@ -141,10 +150,10 @@ async fn send_rows(
 async fn answer_rows(mut sent: mpsc::Receiver<Sent>, sender: mpsc::Sender<Bytes>, is_array: bool) {
     let mut number = 0_u64;
     while let Some(row) = sent.recv().await {
-        let safe = async { row?.await.map_err(|error| unreachable(error).message) };
+        let safe = async { row?.await.map_err(unreachable) };
         let answer = match safe.await {
             Ok(_) => json!({"status": "ok", "seq": number}),
-            Err(message) => {
+            Err(Error { message, .. }) => {
                 json!({"status": "error", "seq": number, "error_code": 40000, "message": message})
             }
         };
@@ -163,19 +172,18 @@ async fn answer_rows(mut sent: mpsc::Receiver<Sent>, sender: mpsc::Sender<Bytes>
     }
 }
 
-fn record(server: &Server, target: &Source, line: &Bytes) -> Result<client::Record, String> {
+fn record(server: &Server, target: &Source, line: &Bytes) -> Result<client::Record> {
     server.0.properties.row_budget().admit(decoded_json_size(line))?;
     let fields: serde_json::Map<String, Json> =
-        serde_json::from_slice(line).map_err(|error| error.to_string())?;
+        serde_json::from_slice(line).map_err(|error| Error::statement(error.to_string()))?;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now = now.map_or(0, |now| now.as_millis() as i64);
-    let record = server.read(|state| {
+    server.read(|state| {
         let source = insert_values::target(&state.engine.catalog, &target.name)?;
         // The caller was authorized for this topic.
         if source.topic != target.topic {
-            return Err(crate::Error::statement(format!("{} has been replaced", target.name)));
+            return Err(Error::statement(format!("{} has been replaced", target.name)));
         }
         insert_values::from_json(source, &fields, now)
-    });
-    record.map_err(|error| error.message)
+    })
 }

@@ -75,9 +75,7 @@ impl standard_sql::Table for CapturedTable {
         _: usize,
     ) -> standard_sql::Result<standard_sql::Scan> {
         let columns = Vec::from_iter(columns.iter().map(|index| self.table.columns[*index].clone()));
-        self.current
-            .check_columns(&self.table, &columns)
-            .map_err(|cause| to_analytics(Error::statement(cause)))?;
+        self.current.check_columns(&self.table, &columns).map_err(to_analytics)?;
         let scan = Scan { keys: self.keys(bounds), ..Scan::of_slots(self.source.clone(), &[]) };
         self.reading.check_scan(&scan).map_err(to_analytics)?;
         let (unit, rows) = match &scan.keys {

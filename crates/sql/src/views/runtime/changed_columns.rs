@@ -57,8 +57,7 @@ impl<'a> ColumnWatch<'a> {
         if has_new_schema && let Some(table) = self.task.wait(self.task.captured_tables.of_topic(topic))? {
             for (earlier, columns) in used {
                 let checked = table.check_columns(earlier, columns.iter().copied());
-                checked
-                    .map_err(|cause| Failure { error: Error::statement(cause), has_changed_column: true })?;
+                checked.map_err(|error| Failure { error, has_changed_column: true })?;
             }
         }
         Ok(())

@@ -4,8 +4,9 @@ use std::fmt;
 
 use super::types::SqlType;
 use super::value::Value;
+use crate::error::EvaluationError;
 
-pub type Body = Box<dyn Fn(&[Value]) -> Result<Value, String> + Send + Sync>;
+pub type Body = Box<dyn Fn(&[Value]) -> Result<Value, EvaluationError> + Send + Sync>;
 
 pub struct UserFunction {
     pub name: String,

@@ -10,11 +10,11 @@ use crate::data::cast;
 use crate::data::decimal::{Decimal, Rounding};
 use crate::data::types::{SqlType, shown};
 use crate::data::value::Value;
-use crate::error::{Error, Result};
+use crate::error::{Error, EvaluationError, Result};
 use crate::plan_size::OPERAND_PRECISION_MAX;
 use crate::syntax::expression::{Arithmetic, Expression};
 
-type Binary = fn(&Value, &Value) -> Result<Value, String>;
+type Binary = fn(&Value, &Value) -> Result<Value, EvaluationError>;
 
 /// What happens to an integer that does not fit its type.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -144,7 +144,7 @@ fn decimal(
     left: Evaluate,
     right: Evaluate,
     scale: u32,
-) -> impl Fn(&Env<'_>) -> Result<Value, String> + Send + Sync {
+) -> impl Fn(&Env<'_>) -> Result<Value, EvaluationError> + Send + Sync {
     move |env| {
         let (left, right) = (left(env)?, right(env)?);
         let (Some(a), Some(b)) = (as_decimal(&left), as_decimal(&right)) else { return Ok(Value::Null) };
@@ -183,7 +183,7 @@ fn exact(how: Arithmetic, a: i64, b: i64) -> Result<i128, &'static str> {
 }
 
 #[inline]
-fn integer(number: i128, is_bigint: bool, overflow: Overflow) -> Result<Value, String> {
+fn integer(number: i128, is_bigint: bool, overflow: Overflow) -> Result<Value, EvaluationError> {
     let (value, wrapped) = match is_bigint {
         true => (Value::Bigint(number as i64), i128::from(number as i64)),
         false => (Value::Integer(number as i32), i128::from(number as i32)),
@@ -215,7 +215,7 @@ pub(super) fn in_range(narrow: cast::Cast, to: &SqlType, overflow: Overflow) -> 
         if !fits {
             let error = format!("{} is out of range for {to}", cast::display(value));
             if overflow == Overflow::Fails {
-                return Err(error);
+                return Err(error.into());
             }
             problem(error);
         }
@@ -224,7 +224,7 @@ pub(super) fn in_range(narrow: cast::Cast, to: &SqlType, overflow: Overflow) -> 
 }
 
 fn double(how: Arithmetic) -> Binary {
-    fn with(a: &Value, b: &Value, operate: impl Fn(f64, f64) -> f64) -> Result<Value, String> {
+    fn with(a: &Value, b: &Value, operate: impl Fn(f64, f64) -> f64) -> Result<Value, EvaluationError> {
         Ok(Value::Double(operate(a.as_f64().unwrap_or(f64::NAN), b.as_f64().unwrap_or(f64::NAN))))
     }
     match how {

@@ -4,7 +4,7 @@ use super::{Compiled, Compiler, bounded};
 use crate::data::cast::{self, cast, parse};
 use crate::data::types::{Field, SqlType, shown};
 use crate::data::value::Value;
-use crate::error::{Error, Result};
+use crate::error::{Error, EvaluationError, Result};
 use crate::functions;
 use crate::syntax::expression::Expression;
 
@@ -50,7 +50,7 @@ impl Compiler<'_> {
                 let entries = entries.iter().map(entry).collect::<Result<Vec<_>>>()?;
                 return Ok(Compiled::new(wanted.clone(), move |env| {
                     let entries = entries.iter().map(|(key, value)| Ok((key(env)?, value(env)?)));
-                    Ok(functions::map(entries.collect::<Result<Vec<_>, String>>()?))
+                    Ok(functions::map(entries.collect::<Result<Vec<_>, EvaluationError>>()?))
                 })
                 .charged());
             }

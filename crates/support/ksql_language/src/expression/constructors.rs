@@ -3,7 +3,7 @@
 use super::{Compiled, Compiler, problem};
 use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
-use crate::error::{Error, Result};
+use crate::error::{Error, EvaluationError, Result};
 use crate::functions;
 use crate::syntax::expression::Expression;
 
@@ -37,7 +37,7 @@ impl Compiler<'_> {
         }
         Ok(Compiled::new(SqlType::map(keys, values), move |env| {
             let entries = compiled.iter().map(|(key, value)| Ok((key(env)?, value(env)?)));
-            Ok(functions::map(entries.collect::<Result<Vec<_>, String>>()?))
+            Ok(functions::map(entries.collect::<Result<Vec<_>, EvaluationError>>()?))
         }))
     }
 

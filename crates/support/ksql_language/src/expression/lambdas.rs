@@ -5,7 +5,7 @@ use crate::budget;
 use crate::data::cast::cast;
 use crate::data::types::{SqlType, shown};
 use crate::data::value::Value;
-use crate::error::{Error, Result};
+use crate::error::{Error, EvaluationError, Result};
 use crate::functions;
 use crate::syntax::expression::Expression;
 
@@ -13,7 +13,7 @@ use crate::syntax::expression::Expression;
 const CALL_BYTES: usize = 16;
 
 /// Calls the body of a lambda.
-fn apply(body: &Evaluate, env: &Env<'_>, arguments: &[&Value]) -> Result<Value, String> {
+fn apply(body: &Evaluate, env: &Env<'_>, arguments: &[&Value]) -> Result<Value, EvaluationError> {
     budget::charge(CALL_BYTES)?;
     let mut variables = env.variables.to_vec();
     variables.extend(arguments.iter().map(|one| (*one).clone()));
@@ -72,7 +72,9 @@ impl Compiler<'_> {
                     let entry = |(key, value): &(Value, Value)| {
                         Ok((apply(&keys.run, env, &[key, value])?, apply(&values.run, env, &[key, value])?))
                     };
-                    Ok(functions::map(entries.iter().map(entry).collect::<Result<Vec<_>, String>>()?))
+                    Ok(functions::map(
+                        entries.iter().map(entry).collect::<Result<Vec<_>, EvaluationError>>()?,
+                    ))
                 }))
             }
             ("FILTER", Some(SqlType::Array(item)), [lambda]) => {

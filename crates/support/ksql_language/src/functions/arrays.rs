@@ -7,6 +7,7 @@ use crate::budget;
 use crate::data::cast;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
+use crate::error::EvaluationError;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     n("ARRAY_CONCAT", "(ARRAY<T>, ARRAY<T>) -> ARRAY<T>", "The concatenation of both arrays.", |call| {
@@ -106,15 +107,17 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// A series longer than this would fill the memory.
 const SERIES_MAX: i128 = 1_000_000;
 
-fn series(call: &Call<'_>) -> Result<Value, String> {
+fn series(call: &Call<'_>) -> Result<Value, EvaluationError> {
     let (start, end) = (i128::from(call.i64(0)), i128::from(call.i64(1)));
     let step = if call.has(2) { call.i64(2).into() } else { (end - start).signum() };
     if step == 0 && start != end {
-        return Err("GENERATE_SERIES step cannot be zero".to_owned());
+        return Err(EvaluationError::new("GENERATE_SERIES step cannot be zero"));
     }
     let count = if start == end { 0 } else { (end - start) / step };
     if !(0..=SERIES_MAX).contains(&count) {
-        return Err("GENERATE_SERIES has a step in the wrong direction, or too many numbers".to_owned());
+        return Err(EvaluationError::new(
+            "GENERATE_SERIES has a step in the wrong direction, or too many numbers",
+        ));
     }
     budget::reserve(count as usize * size_of::<Value>())?;
     let is_int = matches!(call.result, SqlType::Array(item) if **item == SqlType::Integer);
@@ -126,7 +129,7 @@ fn series(call: &Call<'_>) -> Result<Value, String> {
 }
 
 /// Comparing two maps sorts both, so one large map among many items would take quadratic time.
-fn check_comparable(call: &Call<'_>) -> Result<(), String> {
+fn check_comparable(call: &Call<'_>) -> Result<(), EvaluationError> {
     const COMPARED_ENTRIES_MAX: usize = 100_000_000;
     fn largest_map(values: &[Value]) -> usize {
         let largest = |value: &Value| match value {
@@ -144,13 +147,15 @@ fn check_comparable(call: &Call<'_>) -> Result<(), String> {
     let has_parts = matches!(&call.kinds[0], Some(SqlType::Array(item))
         if matches!(**item, SqlType::Array(_) | SqlType::Map(..) | SqlType::Struct(_)));
     if has_parts && count.saturating_mul(largest_map(call.arguments)) > COMPARED_ENTRIES_MAX {
-        return Err(format!("the number of items times their largest map exceeds {COMPARED_ENTRIES_MAX}"));
+        return Err(EvaluationError::new(format!(
+            "the number of items times their largest map exceeds {COMPARED_ENTRIES_MAX}"
+        )));
     }
     Ok(())
 }
 
 /// The distinct items of the first array that the second has, or lacks.
-fn filter_by_second(call: &Call<'_>, has: bool) -> Result<Value, String> {
+fn filter_by_second(call: &Call<'_>, has: bool) -> Result<Value, EvaluationError> {
     check_comparable(call)?;
     let second: BTreeSet<&Value> = call.items(1).iter().collect();
     Ok(array(distinct(call.items(0).iter().filter(|item| second.contains(item) == has))))

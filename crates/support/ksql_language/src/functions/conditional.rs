@@ -2,6 +2,7 @@
 
 use super::{Call, Function, f, n};
 use crate::data::value::Value;
+use crate::error::EvaluationError;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     n("AS_VALUE", "(T) -> T", "Copies a key column into the value.", |call| Ok(call.arguments[0].clone())),
@@ -12,7 +13,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-fn coalesce(call: &Call<'_>) -> Result<Value, String> {
+fn coalesce(call: &Call<'_>) -> Result<Value, EvaluationError> {
     Ok(call.arguments.iter().find(|value| !value.is_null()).cloned().unwrap_or_default())
 }
 

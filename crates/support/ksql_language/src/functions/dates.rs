@@ -6,6 +6,7 @@ use super::{Call, Function, f};
 use crate::data::time::{DAY, Pattern};
 use crate::data::value::Value;
 use crate::data::zone::{UTC, Zone};
+use crate::error::EvaluationError;
 use crate::syntax::expression::Unit;
 
 const TO_TEXT: &str = "(BIGINT, STRING) -> STRING; (BIGINT, STRING, STRING) -> STRING";
@@ -54,7 +55,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| {
             let found = Pattern::of(call.text(1))?.read_start(call.text(0))?;
             if found.has_time() && !found.has_date() {
-                return Err("the text has no date".to_owned());
+                return Err(EvaluationError::new("the text has no date"));
             }
             found.date().map(Value::Date)
         },
@@ -62,7 +63,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f("PARSE_TIME", "(STRING, STRING) -> TIME", "Parses a time in this format.", |call| {
         let found = Pattern::of(call.text(1))?.read(call.text(0))?;
         if found.has_date() {
-            return Err("a time has no date".to_owned());
+            return Err(EvaluationError::new("a time has no date"));
         }
         found.time().map(Value::Time)
     }),
@@ -115,39 +116,39 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ),
 ];
 
-fn zone(call: &Call<'_>, place: usize) -> Result<Zone, String> {
+fn zone(call: &Call<'_>, place: usize) -> Result<Zone, EvaluationError> {
     if call.has(place) { Zone::parse(call.text(place)) } else { Ok(UTC) }
 }
 
-fn format(call: &Call<'_>, millis: i64, zone: Zone) -> Result<Value, String> {
+fn format(call: &Call<'_>, millis: i64, zone: Zone) -> Result<Value, EvaluationError> {
     Pattern::of(call.text(1))?.format(millis, zone).map(Value::text)
 }
 
-fn parse(call: &Call<'_>) -> Result<i64, String> {
+fn parse(call: &Call<'_>) -> Result<i64, EvaluationError> {
     Pattern::of(call.text(1))?.read(call.text(0))?.moment(zone(call, 2)?)
 }
 
 /// Adds a number of units to a timestamp, with calendar arithmetic for units of variable length.
-fn moved(millis: i64, call: &Call<'_>, sign: i64) -> Result<i64, String> {
+fn moved(millis: i64, call: &Call<'_>, sign: i64) -> Result<i64, EvaluationError> {
     let unit = Unit::of(call.text(0)).ok_or("there is no such unit")?;
     let by = sign * call.i64(1);
     if let Some(length) = unit.millis() {
         return by
             .checked_mul(length)
             .and_then(|by| millis.checked_add(by))
-            .ok_or_else(|| "the time is out of range".to_owned());
+            .ok_or_else(|| EvaluationError::new("the time is out of range"));
     }
     let months = by.saturating_mul(if unit == Unit::Years { 12 } else { 1 });
     let moved = Date::from_millis(millis).and_then(|date| date.add_months(months));
     Ok(moved.ok_or("the date is out of range")?.days() * DAY + millis.rem_euclid(DAY))
 }
 
-fn date_moved(call: &Call<'_>, sign: i64) -> Result<Value, String> {
+fn date_moved(call: &Call<'_>, sign: i64) -> Result<Value, EvaluationError> {
     let days = moved(call.i64(2) * DAY, call, sign)?.div_euclid(DAY);
-    days.try_into().map(Value::Date).map_err(|_| "the date is out of range".to_owned())
+    days.try_into().map(Value::Date).map_err(|_| EvaluationError::new("the date is out of range"))
 }
 
-fn time_moved(call: &Call<'_>, sign: i64) -> Result<Value, String> {
+fn time_moved(call: &Call<'_>, sign: i64) -> Result<Value, EvaluationError> {
     Ok(Value::Time(moved(call.i64(2), call, sign)?.rem_euclid(DAY) as i32))
 }
 

@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use super::{Call, Function, f, map, n, text_array};
 use crate::budget;
 use crate::data::value::Value;
+use crate::error::EvaluationError;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     f(
@@ -55,7 +56,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| {
             let Some(fields) = fields(document(call.text(0))?) else { return Ok(Value::Null) };
             let entries = fields.into_iter().map(|(name, value)| Ok((Value::text(name), plain(value)?)));
-            Ok(map(entries.collect::<Result<Vec<_>, String>>()?))
+            Ok(map(entries.collect::<Result<Vec<_>, EvaluationError>>()?))
         },
     ),
     n("TO_JSON_STRING", "(T) -> STRING", "Any value as JSON.", |call| {
@@ -68,17 +69,17 @@ pub(super) const FUNCTIONS: &[Function] = &[
 ];
 
 /// Builds the tree of a document, which can be fifty times the size of its text.
-fn read(text: &str) -> Result<Json, String> {
+fn read(text: &str) -> Result<Json, EvaluationError> {
     budget::reserve(budget::decoded_json_size(text.as_bytes()))?;
     parse(text)
 }
 
-fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, String> {
-    serde_json::from_str(text).map_err(|error| format!("Invalid JSON format: {error}"))
+fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, EvaluationError> {
+    serde_json::from_str(text).map_err(|error| EvaluationError::new(format!("Invalid JSON format: {error}")))
 }
 
 /// Validates a document that is about to be taken apart.
-fn document(text: &str) -> Result<&RawValue, String> {
+fn document(text: &str) -> Result<&RawValue, EvaluationError> {
     budget::reserve(budget::decoded_json_size(text.as_bytes()))?;
     parse(text)
 }
@@ -116,7 +117,7 @@ fn compact(value: &RawValue) -> String {
 }
 
 /// Returns a JSON string without its quotes, and any other value as JSON text.
-fn plain(value: &RawValue) -> Result<Value, String> {
+fn plain(value: &RawValue) -> Result<Value, EvaluationError> {
     Ok(match value.get() {
         "null" => Value::Null,
         text if text.starts_with('"') => Value::text(parse::<String>(text)?),
@@ -149,7 +150,7 @@ fn steps(path: &str) -> Option<Vec<String>> {
     Some(steps)
 }
 
-fn at_path<'a>(mut value: &'a RawValue, path: &str) -> Result<Option<&'a RawValue>, String> {
+fn at_path<'a>(mut value: &'a RawValue, path: &str) -> Result<Option<&'a RawValue>, EvaluationError> {
     // Only a large document is worth a scan.
     if value.get().len() > 64 << 10 {
         budget::reserve(budget::decoded_json_size(value.get().as_bytes()) / 4)?;
@@ -168,7 +169,7 @@ fn at_path<'a>(mut value: &'a RawValue, path: &str) -> Result<Option<&'a RawValu
     Ok(Some(value))
 }
 
-fn concat(call: &Call<'_>) -> Result<Value, String> {
+fn concat(call: &Call<'_>) -> Result<Value, EvaluationError> {
     let charged = |place| {
         budget::charge(budget::decoded_json_size(call.text(place).as_bytes()))?;
         parse(call.text(place))

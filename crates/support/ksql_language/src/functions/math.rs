@@ -4,6 +4,7 @@ use super::{Call, Evaluate, Function, f, n};
 use crate::data::cast::round_half_up;
 use crate::data::decimal::{Decimal, Rounding};
 use crate::data::value::Value;
+use crate::error::EvaluationError;
 
 const SAME: &str = "(INT) -> INT; (BIGINT) -> BIGINT; (DECIMAL) -> DECIMAL; (DOUBLE) -> DOUBLE";
 const MOST: &str = "(INT...) -> INT; (BIGINT...) -> BIGINT; (DECIMAL...) -> DECIMAL; (DOUBLE...) -> DOUBLE; \
@@ -115,11 +116,11 @@ fn whole(call: &Call<'_>, real: fn(f64) -> f64, rounding: Rounding) -> Value {
     }
 }
 
-fn rounded(call: &Call<'_>, rounding: Rounding) -> Result<Value, String> {
+fn rounded(call: &Call<'_>, rounding: Rounding) -> Result<Value, EvaluationError> {
     let places = if call.has(1) { Some(call.i64(1) as i32) } else { None };
     Ok(match (&call.arguments[0], places) {
         (Value::Double(number), None) if !(i64::MIN as f64..i64::MAX as f64).contains(number) => {
-            return Err(format!("{number:e} is out of range for BIGINT"));
+            return Err(EvaluationError::new(format!("{number:e} is out of range for BIGINT")));
         }
         (Value::Double(number), None) => match Decimal::from_f64(*number) {
             Some(exact) if rounding == Rounding::HalfCeiling => Value::Bigint(round_half_up(&exact)),
@@ -136,18 +137,24 @@ fn rounded(call: &Call<'_>, rounding: Rounding) -> Result<Value, String> {
 }
 
 /// Computes the great-circle distance with the haversine formula.
-fn geo_distance(call: &Call<'_>) -> Result<Value, String> {
+fn geo_distance(call: &Call<'_>) -> Result<Value, EvaluationError> {
     if call.arguments[..4].iter().any(Value::is_null) {
         return Ok(Value::Null);
     }
     let radius = match if call.has(4) { call.text(4).trim() } else { "" }.to_uppercase().as_str() {
         "" | "KM" | "KILOMETER" | "KILOMETERS" | "KILOMETRE" | "KILOMETRES" => 6371.0,
         "MI" | "MILE" | "MILES" => 3959.0,
-        unit => return Err(format!("GeoDistance function units parameter must be KM or MILES, not {unit}")),
+        unit => {
+            return Err(EvaluationError::new(format!(
+                "GeoDistance function units parameter must be KM or MILES, not {unit}"
+            )));
+        }
     };
     let [lat1, lon1, lat2, lon2] = [0, 1, 2, 3].map(|place| call.f64(place));
     if lat1.abs() > 90.0 || lat2.abs() > 90.0 || lon1.abs() > 180.0 || lon2.abs() > 180.0 {
-        return Err("valid latitude values for GeoDistance function are in the range of -90 to 90, longitudes of -180 to 180".to_owned());
+        return Err(EvaluationError::new(
+            "valid latitude values for GeoDistance function are in the range of -90 to 90, longitudes of -180 to 180",
+        ));
     }
     // Rounds like ksqlDB, which `to_radians` does not.
     let radians = |degrees: f64| degrees / 180.0 * std::f64::consts::PI;

@@ -9,6 +9,7 @@ use ::formats::regex::{Groups, Regex, RegexError};
 use super::{Call, Function, f, text_array};
 use crate::budget;
 use crate::data::value::Value;
+use crate::error::EvaluationError;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     f(
@@ -33,7 +34,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             regex
                 .replace_matches(text, replacement, matches)
                 .map(Value::text)
-                .map_err(|error| error.to_string())
+                .map_err(EvaluationError::from_cause)
         },
     ),
     f(
@@ -52,10 +53,10 @@ fn matches<'a>(regex: &'a Regex, text: &'a str) -> impl Iterator<Item = Result<G
 }
 
 /// A group of each of the first matches; `None` if the pattern has no such group.
-fn extract(call: &Call<'_>, limit: usize) -> Result<Option<Vec<Value>>, String> {
+fn extract(call: &Call<'_>, limit: usize) -> Result<Option<Vec<Value>>, EvaluationError> {
     let (text, group) = (call.text(1), if call.has(2) { call.i64(2) as usize } else { 0 });
     let mut bytes = 0;
-    let mut pick = |groups: Groups| -> Result<Option<Value>, String> {
+    let mut pick = |groups: Groups| -> Result<Option<Value>, EvaluationError> {
         let Some(range) = groups.get(group) else { return Ok(None) };
         bytes += budget::ITEM + range.as_ref().map_or(0, |range| range.len());
         budget::reserve(bytes)?;
@@ -68,7 +69,7 @@ fn extract(call: &Call<'_>, limit: usize) -> Result<Option<Vec<Value>>, String> 
 }
 
 /// As in Java, a pattern that matches the empty string gives no empty piece at the start or the end.
-fn split(call: &Call<'_>) -> Result<Value, String> {
+fn split(call: &Call<'_>) -> Result<Value, EvaluationError> {
     let (text, regex) = (call.text(0), regex(call.text(1))?);
     let (mut pieces, mut start) = (Vec::new(), 0);
     for found in matches(&regex, text) {
@@ -90,7 +91,7 @@ fn split(call: &Call<'_>) -> Result<Value, String> {
 const COMPILED_BYTES: usize = 512;
 
 /// Compiles a pattern, with a cache of recent ones.
-pub(super) fn regex(pattern: &str) -> Result<Rc<Regex>, String> {
+pub(super) fn regex(pattern: &str) -> Result<Rc<Regex>, EvaluationError> {
     thread_local! {
         static KNOWN: RefCell<HashMap<String, Rc<Regex>>> = RefCell::default();
     }

@@ -8,6 +8,7 @@ use super::search::occurrences;
 use super::{Call, Function, f, n, pieces, text_array};
 use crate::budget;
 use crate::data::value::Value;
+use crate::error::EvaluationError;
 
 /// Decodes with or without padding, as Java does.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -161,7 +162,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "Splits into entries at the second string, and into key and value at the third.",
         |call| {
             if call.text(1).is_empty() || call.text(2).is_empty() || call.text(1) == call.text(2) {
-                return Err("the two delimiters must differ, and not be empty".to_owned());
+                return Err(EvaluationError::new("the two delimiters must differ, and not be empty"));
             }
             let entries =
                 || call.text(0).split(call.text(1)).filter_map(|entry| entry.split_once(call.text(2)));
@@ -208,7 +209,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// Converts text in the given encoding to bytes. In `ascii`, other characters become `?`. With `lenient`, hex
 /// may be written as `0x…` or `X'…'`, and base64 may have whitespace or the alphabet for URLs.
-fn to_bytes(text: &str, encoding: &str, lenient: bool) -> Result<Vec<u8>, String> {
+fn to_bytes(text: &str, encoding: &str, lenient: bool) -> Result<Vec<u8>, EvaluationError> {
     match encoding.to_lowercase().as_str() {
         "utf8" => Ok(text.as_bytes().to_vec()),
         "ascii" => Ok(text.chars().map(|c| if c.is_ascii() { c as u8 } else { b'?' }).collect()),
@@ -216,7 +217,9 @@ fn to_bytes(text: &str, encoding: &str, lenient: bool) -> Result<Vec<u8>, String
             let standard = text.replace(char::is_whitespace, "").replace('-', "+").replace('_', "/");
             to_bytes(&standard, encoding, false)
         }
-        "base64" => BASE64.decode(text).map_err(|error| format!("invalid base64: {error}")),
+        "base64" => {
+            BASE64.decode(text).map_err(|error| EvaluationError::new(format!("invalid base64: {error}")))
+        }
         "hex" => {
             let mut digits = text;
             if lenient {
@@ -227,7 +230,7 @@ fn to_bytes(text: &str, encoding: &str, lenient: bool) -> Result<Vec<u8>, String
             // Only a number can lack its first digit.
             let padded = match digits.len() % 2 {
                 1 if text.starts_with("0x") => format!("0{digits}"),
-                1 => return Err(format!("invalid hex: {text}")),
+                1 => return Err(EvaluationError::new(format!("invalid hex: {text}"))),
                 _ => digits.to_owned(),
             };
             let digit = |byte: u8| char::from(byte).to_digit(16);
@@ -237,13 +240,15 @@ fn to_bytes(text: &str, encoding: &str, lenient: bool) -> Result<Vec<u8>, String
                 .chunks(2)
                 .map(pair)
                 .collect::<Option<_>>()
-                .ok_or_else(|| format!("invalid hex: {text}"))
+                .ok_or_else(|| EvaluationError::new(format!("invalid hex: {text}")))
         }
-        _ => Err(format!("Unknown encoding type '{encoding}': use hex, utf8, ascii or base64")),
+        _ => Err(EvaluationError::new(format!(
+            "Unknown encoding type '{encoding}': use hex, utf8, ascii or base64"
+        ))),
     }
 }
 
-fn from_bytes(bytes: &[u8], encoding: &str) -> Result<String, String> {
+fn from_bytes(bytes: &[u8], encoding: &str) -> Result<String, EvaluationError> {
     Ok(match encoding.to_lowercase().as_str() {
         "utf8" => String::from_utf8_lossy(bytes).into_owned(),
         "ascii" => {
@@ -251,11 +256,15 @@ fn from_bytes(bytes: &[u8], encoding: &str) -> Result<String, String> {
         }
         "base64" => BASE64.encode(bytes),
         "hex" => hex(bytes),
-        _ => return Err(format!("Unknown encoding type '{encoding}': use hex, utf8, ascii or base64")),
+        _ => {
+            return Err(EvaluationError::new(format!(
+                "Unknown encoding type '{encoding}': use hex, utf8, ascii or base64"
+            )));
+        }
     })
 }
 
-fn number_bytes<const N: usize>(call: &Call<'_>) -> Result<[u8; N], String> {
+fn number_bytes<const N: usize>(call: &Call<'_>) -> Result<[u8; N], EvaluationError> {
     let mut bytes: [u8; N] = call
         .bytes(0)
         .try_into()
@@ -263,12 +272,16 @@ fn number_bytes<const N: usize>(call: &Call<'_>) -> Result<[u8; N], String> {
     match if call.has(1) { call.text(1) } else { "BIG_ENDIAN" }.to_uppercase().as_str() {
         "BIG_ENDIAN" => {}
         "LITTLE_ENDIAN" => bytes.reverse(),
-        other => return Err(format!("Byte order must be BIG_ENDIAN or LITTLE_ENDIAN, not {other}")),
+        other => {
+            return Err(EvaluationError::new(format!(
+                "Byte order must be BIG_ENDIAN or LITTLE_ENDIAN, not {other}"
+            )));
+        }
     }
     Ok(bytes)
 }
 
-fn chr(call: &Call<'_>) -> Result<Value, String> {
+fn chr(call: &Call<'_>) -> Result<Value, EvaluationError> {
     let code = match &call.arguments[0] {
         // Two escapes are a pair that makes one character.
         Value::String(text) => {
@@ -285,7 +298,7 @@ fn chr(call: &Call<'_>) -> Result<Value, String> {
     Ok(c.map_or(Value::Null, |c| Value::text(c.to_string())))
 }
 
-fn replace(call: &Call<'_>) -> Result<Value, String> {
+fn replace(call: &Call<'_>) -> Result<Value, EvaluationError> {
     let (text, old, new) = (call.text(0), call.text(1), call.text(2));
     let growth = new.len().saturating_sub(old.len());
     if growth > 0 {
@@ -294,7 +307,7 @@ fn replace(call: &Call<'_>) -> Result<Value, String> {
     Ok(Value::text(text.replace(old, new)))
 }
 
-fn joined(call: &Call<'_>, from: usize, separator: &[u8]) -> Result<Value, String> {
+fn joined(call: &Call<'_>, from: usize, separator: &[u8]) -> Result<Value, EvaluationError> {
     let parts: Vec<&[u8]> = call.arguments[from..]
         .iter()
         .filter_map(|value| match value {
@@ -312,7 +325,7 @@ fn joined(call: &Call<'_>, from: usize, separator: &[u8]) -> Result<Value, Strin
     })
 }
 
-fn instr(call: &Call<'_>) -> Result<Value, String> {
+fn instr(call: &Call<'_>) -> Result<Value, EvaluationError> {
     match call.arguments.iter().position(Value::is_null) {
         Some(0 | 1) => return Ok(Value::Integer(0)),
         Some(_) => return Ok(Value::Null),
@@ -338,7 +351,7 @@ fn instr(call: &Call<'_>) -> Result<Value, String> {
 /// Far more than a record holds.
 const PADDED_MAX: i64 = 16 << 20;
 
-fn padded(call: &Call<'_>, left: bool) -> Result<Value, String> {
+fn padded(call: &Call<'_>, left: bool) -> Result<Value, EvaluationError> {
     fn pad<T: Clone>(subject: Vec<T>, length: i64, padding: &[T], left: bool) -> Option<Vec<T>> {
         let length = usize::try_from(length).ok().filter(|_| !padding.is_empty())?;
         if subject.len() >= length {
@@ -352,7 +365,7 @@ fn padded(call: &Call<'_>, left: bool) -> Result<Value, String> {
         })
     }
     if call.i64(1) > PADDED_MAX {
-        return Err(format!("the length is more than {PADDED_MAX}"));
+        return Err(EvaluationError::new(format!("the length is more than {PADDED_MAX}")));
     }
     budget::reserve(call.i64(1).max(0) as usize)?;
     if let Value::Bytes(subject) = &call.arguments[0] {
@@ -366,10 +379,14 @@ fn padded(call: &Call<'_>, left: bool) -> Result<Value, String> {
 
 /// Masks the characters that `is_masked` selects. The masks for upper case, lower case, digits and other
 /// characters are optional arguments; null keeps the character.
-fn masked(call: &Call<'_>, masks: usize, is_masked: impl Fn(i64, i64) -> bool) -> Result<Value, String> {
+fn masked(
+    call: &Call<'_>,
+    masks: usize,
+    is_masked: impl Fn(i64, i64) -> bool,
+) -> Result<Value, EvaluationError> {
     let Some(text) = call.arguments[0].as_str() else { return Ok(Value::Null) };
     if call.arguments[1..masks].iter().any(|count| count.as_i64().is_none_or(|count| count < 0)) {
-        return Err("the number of characters is null or negative".to_owned());
+        return Err(EvaluationError::new("the number of characters is null or negative"));
     }
     let mask = |kind: usize, default: char| match call.arguments.get(masks + kind).map(Value::as_str) {
         None => Ok(Some(default)),
@@ -392,7 +409,7 @@ fn masked(call: &Call<'_>, masks: usize, is_masked: impl Fn(i64, i64) -> bool) -
     Ok(Value::text(text.chars().enumerate().map(one).collect::<String>()))
 }
 
-fn split(call: &Call<'_>) -> Result<Value, String> {
+fn split(call: &Call<'_>) -> Result<Value, EvaluationError> {
     if let Value::Bytes(bytes) = &call.arguments[0] {
         let separator = call.bytes(1);
         if separator.is_empty() && !bytes.is_empty() {
@@ -418,7 +435,7 @@ fn split(call: &Call<'_>) -> Result<Value, String> {
     text_array(call.text(0).split(call.text(1)))
 }
 
-fn substring(call: &Call<'_>) -> Result<Value, String> {
+fn substring(call: &Call<'_>) -> Result<Value, EvaluationError> {
     let range = |length: usize| {
         let length = length as i64;
         let start = match call.i64(1) {

@@ -4,6 +4,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 
 use super::{Call, Function, f};
 use crate::data::value::Value;
+use crate::error::EvaluationError;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     f("URL_DECODE_PARAM", "(STRING) -> STRING", "Decodes a URL-encoded string.", |call| {
@@ -47,7 +48,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-fn part(call: &Call<'_>, choose: for<'a> fn(Url<'a>) -> Option<&'a str>) -> Result<Value, String> {
+fn part(call: &Call<'_>, choose: for<'a> fn(Url<'a>) -> Option<&'a str>) -> Result<Value, EvaluationError> {
     let url = Url::read(call.text(0))?;
     // Outside parameters a plus sign is not a space.
     choose(url).map_or(Ok(Value::Null), |part| decode(&part.replace('+', "%2B")).map(Value::text))
@@ -64,9 +65,9 @@ struct Url<'a> {
 }
 
 impl<'a> Url<'a> {
-    fn read(text: &'a str) -> Result<Self, String> {
+    fn read(text: &'a str) -> Result<Self, EvaluationError> {
         if text.contains(|c: char| c.is_whitespace() || "<>\"{}|\\^`".contains(c)) {
-            return Err(format!("URL input has invalid syntax: {text}"));
+            return Err(EvaluationError::new(format!("URL input has invalid syntax: {text}")));
         }
         let cut =
             |text: &'a str, mark: char| text.split_once(mark).map_or((text, None), |(a, b)| (a, Some(b)));
@@ -102,10 +103,10 @@ impl<'a> Url<'a> {
     }
 }
 
-fn decode(text: &str) -> Result<String, String> {
+fn decode(text: &str) -> Result<String, EvaluationError> {
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     if !text.split('%').skip(1).all(is_escape) {
-        return Err(format!("URL_DECODE_PARAM: illegal escape in {text}"));
+        return Err(EvaluationError::new(format!("URL_DECODE_PARAM: illegal escape in {text}")));
     }
     Ok(percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned())
 }

@@ -6,7 +6,7 @@ use ::formats::data::zone::{UTC, Zone};
 use super::{Column, Scalar, Shape, typed};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
-use crate::error::{Error, Result};
+use crate::error::{Error, EvaluationError, Result};
 use crate::syntax::expression::{Comparison, Expression};
 
 /// How a column is converted for one comparison.
@@ -58,13 +58,22 @@ fn width(text: &str) -> Option<usize> {
 }
 
 impl Reading {
-    pub(super) fn apply(self, shape: Shape, value: &Value, zone: &Zone) -> Result<(Shape, Value), String> {
+    pub(super) fn apply(
+        self,
+        shape: Shape,
+        value: &Value,
+        zone: &Zone,
+    ) -> Result<(Shape, Value), EvaluationError> {
         let text = |text: String| ((Scalar::String, false), Value::text(text));
         Ok(match (self, value) {
             (Self::Millis, Value::Bigint(millis)) => text(show_timestamp(*millis) + "000000"),
             (Self::Time(clock), Value::String(own)) => match canonical(own, zone) {
                 Some((found, time)) if found == clock => text(time),
-                _ => return Err(format!("'{own:.60}' cannot be compared with the time in the condition")),
+                _ => {
+                    return Err(EvaluationError::new(format!(
+                        "'{own:.60}' cannot be compared with the time in the condition"
+                    )));
+                }
             },
             (Self::TimeOrText, Value::String(own)) if let Some((_, time)) = canonical(own, zone) => {
                 text(time)
@@ -73,18 +82,18 @@ impl Reading {
             (Self::Digits(digits), Value::String(own))
                 if width(own).is_some_and(|own| own != digits || own == 0) =>
             {
-                return Err(format!(
+                return Err(EvaluationError::new(format!(
                     "'{own:.60}' would be ordered as text; compare CAST(… AS DOUBLE) with a number without quotes"
-                ));
+                )));
             }
             (Self::Digits(_), _) => return Self::Words { is_ordered: true }.apply(shape, value, zone),
             (Self::Words { is_ordered: true }, Value::String(own)) if canonical(own, zone).is_some() => {
-                return Err(format!(
+                return Err(EvaluationError::new(format!(
                     "'{own}' is a time; write the other one like '2026-01-31 09:00' or '09:00'"
-                ));
+                )));
             }
             (Self::Words { .. }, Value::String(own)) if own.starts_with("{\"") => {
-                return Err(format!("{own:.60} is an object; choose a member with ->"));
+                return Err(EvaluationError::new(format!("{own:.60} is an object; choose a member with ->")));
             }
             (Self::Number, Value::Null) => typed("null")?,
             _ => (shape, value.clone()),

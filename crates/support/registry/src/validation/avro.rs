@@ -6,6 +6,7 @@ use std::collections::HashMap;
 
 use apache_avro::Schema;
 use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Name, RecordSchema, UuidSchema};
+use formats::codec::SchemaError;
 use formats::codec::avro::{Names, is_unframed, names};
 
 use super::binary::{CUT_OFF, Mismatch, TOO_DEEP, check_utf8, take_varint};
@@ -55,7 +56,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    pub(super) fn new(schema: &Schema, referenced: &[Schema]) -> Result<Self, String> {
+    pub(super) fn new(schema: &Schema, referenced: &[Schema]) -> Result<Self, SchemaError> {
         let names = referenced.iter().chain([schema]).flat_map(names).collect();
         let mut compiler = Compiler { names: &names, compiled: HashMap::new(), records: Vec::new() };
         let root = if is_unframed(schema) { None } else { Some(compiler.compile(schema, 0)?) };
@@ -67,7 +68,7 @@ impl Layout {
         let mut reader = Reader { records: &self.records, rest: data, empty_items: 0 };
         reader.value(root, 0)?;
         if !reader.rest.is_empty() {
-            return Err("bytes follow the end of the data".into());
+            return Err(SchemaError::new("bytes follow the end of the data"));
         }
         Ok(())
     }
@@ -80,9 +81,9 @@ struct Compiler<'a> {
 }
 
 impl<'a> Compiler<'a> {
-    fn compile(&mut self, schema: &'a Schema, depth: usize) -> Result<Encoding, String> {
+    fn compile(&mut self, schema: &'a Schema, depth: usize) -> Result<Encoding, SchemaError> {
         if depth > DEPTH_MAX {
-            return Err(format!("its types are nested more than {DEPTH_MAX} levels deep"));
+            return Err(SchemaError::new(format!("its types are nested more than {DEPTH_MAX} levels deep")));
         }
         Ok(match schema {
             Schema::Null => Encoding::Fixed { size: 0 },
@@ -123,7 +124,7 @@ impl<'a> Compiler<'a> {
         })
     }
 
-    fn compile_record(&mut self, record: &'a RecordSchema, depth: usize) -> Result<Encoding, String> {
+    fn compile_record(&mut self, record: &'a RecordSchema, depth: usize) -> Result<Encoding, SchemaError> {
         if let Some(known) = self.compiled.get(&record.name) {
             return Ok(known.clone());
         }
@@ -158,7 +159,7 @@ impl<'a> Reader<'a> {
             Encoding::Fixed { size } => _ = self.take(*size)?,
             Encoding::Boolean => {
                 if self.take(1)?[0] > 1 {
-                    return Err("a boolean is neither 0 nor 1".into());
+                    return Err(SchemaError::new("a boolean is neither 0 nor 1"));
                 }
             }
             Encoding::Int => _ = i32::try_from(self.long()?).map_err(|_| "an int has more than 32 bits")?,
@@ -167,7 +168,7 @@ impl<'a> Reader<'a> {
             Encoding::String => check_utf8(self.bytes()?)?,
             Encoding::Enum { symbols } => {
                 if self.unsigned()? >= *symbols {
-                    return Err("the enum has no such symbol".into());
+                    return Err(SchemaError::new("the enum has no such symbol"));
                 }
             }
             Encoding::Array(item) => self.blocks(|reader, count| reader.items(item, count, depth + 1))?,
@@ -200,7 +201,7 @@ impl<'a> Reader<'a> {
             let before = self.rest.len();
             read_block(self, count.unsigned_abs())?;
             if size.is_some_and(|size| size != before - self.rest.len()) {
-                return Err("a block has another size than it declares".into());
+                return Err(SchemaError::new("a block has another size than it declares"));
             }
         }
     }
@@ -211,7 +212,7 @@ impl<'a> Reader<'a> {
         }
         self.empty_items = self.empty_items.saturating_add(count);
         if self.empty_items > EMPTY_ITEMS_MAX {
-            return Err("an array has too many empty items".into());
+            return Err(SchemaError::new("an array has too many empty items"));
         }
         Ok(())
     }

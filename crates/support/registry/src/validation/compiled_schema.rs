@@ -5,6 +5,7 @@ use std::panic::AssertUnwindSafe;
 
 use formats::codec::json_validation::Validator;
 use formats::codec::protobuf::message_at;
+use formats::codec::{CodecError, SchemaError};
 use http_server::check_json_values;
 use prost_reflect::MessageDescriptor;
 use schema::Schema;
@@ -26,7 +27,7 @@ enum Format {
 }
 
 impl CompiledSchema {
-    pub(super) fn new(schema: Schema) -> Result<Self, String> {
+    pub(super) fn new(schema: Schema) -> Result<Self, SchemaError> {
         Ok(match schema {
             Schema::Avro(own, referenced) => Self {
                 format: Format::Avro(avro::Layout::new(&own, &referenced)?),
@@ -57,13 +58,13 @@ impl CompiledSchema {
     }
 
     /// Checks a key or value, which has a `frame` unless it is plain JSON. The error quotes no value.
-    pub(super) fn check(&self, data: &[u8], frame: Option<Frame<'_>>) -> Result<(), String> {
+    pub(super) fn check(&self, data: &[u8], frame: Option<Frame<'_>>) -> Result<(), CodecError> {
         let body = frame.map_or(data, |frame| frame.body());
         match &self.format {
-            Format::Avro(layout) => layout.check(body).map_err(|mismatch| mismatch.to_string()),
+            Format::Avro(layout) => layout.check(body).map_err(CodecError::from_cause),
             Format::Protobuf(layout) => {
                 let (message, body) = select_message(layout, frame)?;
-                layout.check(&message, body).map_err(|mismatch| mismatch.to_string())
+                layout.check(&message, body).map_err(CodecError::from_cause)
             }
             Format::Json(validator) => {
                 check_json_values(body).map_err(|_| "it has too many JSON values")?;
@@ -85,7 +86,7 @@ impl fmt::Debug for CompiledSchema {
 fn select_message<'a>(
     layout: &protobuf::Layout,
     frame: Option<Frame<'a>>,
-) -> Result<(MessageDescriptor, &'a [u8]), String> {
+) -> Result<(MessageDescriptor, &'a [u8]), CodecError> {
     let parts = frame.ok_or(FrameError::NoId).and_then(|frame| frame.protobuf());
     let (indexes, body) = parts.map_err(|error| error.to_string())?;
     Ok((message_at(&layout.file, indexes)?, body))

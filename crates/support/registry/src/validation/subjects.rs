@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use base::config::schema_validation::SubjectNameStrategy;
+use formats::codec::SchemaError;
 use http_server::{Caller, Operation};
 use schema::Kind;
 use wire::schema_id::{Frame, Part, SchemaId};
@@ -125,7 +126,7 @@ fn compiled(registry: &Registry, id: i32, subject: &str) -> Result<Arc<CompiledS
     if let Some(known) = stored.compiled.get() {
         return Ok(known.clone());
     }
-    let parsed = registry.parse_in(context, &stored.definition).map_err(|error| error.message);
+    let parsed = registry.parse_in(context, &stored.definition).map_err(SchemaError::from_cause);
     let schema = parsed
         .and_then(CompiledSchema::new)
         .map_err(|cause| Error::invalid_schema(format!("id {id}: {cause}")))?;
