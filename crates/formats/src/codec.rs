@@ -15,6 +15,7 @@ pub mod protobuf_exact;
 pub(crate) mod protobuf_json;
 pub(crate) mod protobuf_plain;
 pub mod resolution;
+pub mod varint;
 pub mod wire_format;
 
 use crate::data::{CastError, TimeError};

@@ -8,6 +8,7 @@ use prost_reflect::{DynamicMessage, MessageDescriptor};
 use schema::{Definition, Kind, Schema};
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
+use wire::varint::put_varlong;
 
 pub use crate::client::portable::Portable;
 use crate::codec::avro_plain::Unions;
@@ -82,7 +83,10 @@ impl RecordType {
         if places == [0] {
             return vec![0];
         }
-        [places.len()].iter().chain(&places).for_each(|number| protobuf::put_varint(&mut out, *number));
+        put_varlong(&mut out, places.len() as i64);
+        for place in places {
+            put_varlong(&mut out, place as i64);
+        }
         out
     }
 

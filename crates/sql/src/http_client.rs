@@ -4,7 +4,10 @@ use std::fmt;
 
 use http_server::{Client, Method, Response, describe};
 use serde_json::Value as Json;
+use url::{Position, Url};
 
+/// The port of ksqlDB's REST API.
+const DEFAULT_PORT: u16 = 8088;
 /// For the response's header; its rows may take any time. ASSERT and DROP can wait for minutes.
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3600);
 
@@ -32,38 +35,43 @@ impl From<HttpError> for crate::Error {
 }
 
 /// A server's base URL, and the client for it.
-pub(crate) struct Address(String, Client);
+pub(crate) struct Address {
+    url: Url,
+    client: Client,
+}
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The URL may have a user and a password.
-        match (self.0.split_once("://"), self.0.rsplit_once('@')) {
-            (Some((scheme, _)), Some((_, host))) => write!(f, "{scheme}://{host}"),
-            _ => f.write_str(&self.0),
-        }
+        // The origin omits the user and the password that the URL may have.
+        f.write_str(&self.url.origin().ascii_serialization())
     }
 }
 
 impl Address {
-    pub(crate) fn parse(url: &str) -> Result<Self, HttpError> {
-        let (scheme, host) =
-            url.trim_end_matches('/').split_once("://").unwrap_or(("http", url.trim_end_matches('/')));
-        if !["http", "https"].contains(&scheme) || host.is_empty() || host.contains('/') {
-            return Err(HttpError::InvalidUrl(url.to_owned()));
+    /// Parses a URL without a path. The scheme is `http` by default, and the port for that scheme is 8088 by default.
+    pub(crate) fn parse(text: &str) -> Result<Self, HttpError> {
+        let invalid = || HttpError::InvalidUrl(text.to_owned());
+        let trimmed = text.trim_end_matches('/');
+        let default_scheme = if trimmed.contains("://") { "" } else { "http://" };
+
+        let mut url = Url::parse(&format!("{default_scheme}{trimmed}")).map_err(|_| invalid())?;
+        if !matches!(url.scheme(), "http" | "https") || &url[Position::BeforePath..] != "/" {
+            return Err(invalid());
         }
-        let port = if host.rsplit('@').next().is_some_and(|host| host.contains(':')) || scheme == "https" {
-            ""
-        } else {
-            ":8088"
-        };
-        Ok(Self(format!("{scheme}://{host}{port}"), http_server::client()))
+
+        // `Url` drops the port 80 of `http`, so only the text shows whether that port was given.
+        let has_port = url.port().is_some() || trimmed.ends_with(":80");
+        if url.scheme() == "http" && !has_port {
+            url.set_port(Some(DEFAULT_PORT)).map_err(|()| invalid())?;
+        }
+        Ok(Self { url, client: http_server::client() })
     }
 
     async fn ask(&self, method: Method, path: &str, body: String) -> Result<Response, HttpError> {
         let unreachable = |cause| HttpError::Unreachable { server: self.to_string(), cause };
         let request = self
-            .1
-            .request(method, format!("{}{path}", self.0))
+            .client
+            .request(method, format!("{}{path}", &self.url[..Position::BeforePath]))
             .header("content-type", "application/json")
             .body(body);
         tokio::time::timeout(TIMEOUT, request.send())

@@ -7,8 +7,10 @@ use apache_avro::schema::Name;
 use bytes::{Buf, BufMut, Bytes};
 use num_bigint::BigInt;
 use serde_json::{Value as Json, json};
+use wire::varint::put_varlong;
 
 use super::expansion_limit::Expansion;
+use super::varint::from_zigzag;
 use crate::codec::json::read_value;
 use crate::codec::{CodecError, SchemaError};
 use crate::data::decimal::Decimal;
@@ -148,21 +150,12 @@ fn take_long(bytes: &mut Bytes) -> Result<i64, CodecError> {
         number |= u64::from(byte & 0x7f) << shift;
         shift += 7;
         if byte < 0x80 {
-            return Ok((number >> 1) as i64 ^ -((number & 1) as i64));
+            return Ok(from_zigzag(number));
         }
         if shift > 63 {
             return Err(CodecError::new("a number that does not end"));
         }
     }
-}
-
-fn put_long(out: &mut Vec<u8>, number: i64) {
-    let mut rest = (number << 1 ^ number >> 63) as u64;
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
 }
 
 fn take_bytes(bytes: &mut Bytes) -> Result<Bytes, CodecError> {
@@ -203,7 +196,7 @@ pub(crate) fn remove_length(record: Bytes, schema: &Schema) -> Result<Bytes, Cod
 }
 
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    put_long(out, bytes.len() as i64);
+    put_varlong(out, bytes.len() as i64);
     out.put_slice(bytes);
 }
 
@@ -335,13 +328,13 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
             let [((index, branch), value)] = set[..] else {
                 return Err(CodecError::new("a union needs exactly one field that is not null"));
             };
-            put_long(out, index as i64);
+            put_varlong(out, index as i64);
             write(out, value, branch, names)?;
         }
         (Schema::Union(union), value) => {
             let fits = |one: &Schema| matches!(one, Schema::Null) == value.is_null();
             let place = union.variants().iter().position(fits).ok_or("a null where none is allowed")?;
-            put_long(out, place as i64);
+            put_varlong(out, place as i64);
             write(out, value, &union.variants()[place], names)?;
         }
         (_, Value::Null) => return Err(CodecError::new("a null where none is allowed")),
@@ -353,7 +346,7 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
         (Schema::String | Schema::Uuid(_), Value::String(text)) => put_bytes(out, text.as_bytes()),
         (Schema::Enum(symbols), Value::String(text)) => {
             let place = symbols.symbols.iter().position(|symbol| **symbol == **text);
-            put_long(out, place.ok_or_else(|| format!("{text} is no symbol of the enum"))? as i64);
+            put_varlong(out, place.ok_or_else(|| format!("{text} is no symbol of the enum"))? as i64);
         }
         (Schema::Decimal(decimal), Value::Decimal(number)) => {
             let fitted = number.fitted(decimal.precision.get() as u32, decimal.scale as u32);
@@ -373,30 +366,30 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
         }
         (Schema::Array(array), Value::Map(entries)) => {
             let (key, inner) = entry(&array.items, names).ok_or("a map where an array is wanted")?;
-            put_long(out, entries.len() as i64);
+            put_varlong(out, entries.len() as i64);
             for (k, v) in entries.iter() {
                 write(out, k, key, names)?;
                 write(out, v, inner, names)?;
             }
             if !entries.is_empty() {
-                put_long(out, 0);
+                put_varlong(out, 0);
             }
         }
         (Schema::Array(array), Value::Array(items)) => {
-            put_long(out, items.len() as i64);
+            put_varlong(out, items.len() as i64);
             items.iter().try_for_each(|item| write(out, item, &array.items, names))?;
             if !items.is_empty() {
-                put_long(out, 0);
+                put_varlong(out, 0);
             }
         }
         (Schema::Map(map), Value::Map(entries)) => {
-            put_long(out, entries.len() as i64);
+            put_varlong(out, entries.len() as i64);
             for (key, value) in entries.iter() {
                 put_bytes(out, crate::data::cast::display(key).as_bytes());
                 write(out, value, &map.types, names)?;
             }
             if !entries.is_empty() {
-                put_long(out, 0);
+                put_varlong(out, 0);
             }
         }
         (Schema::Record(record), Value::Struct(values)) => {
@@ -414,7 +407,7 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
             })?;
         }
         (_, number) => {
-            put_long(out, number.as_i64().ok_or_else(|| format!("{number:?} does not fit its schema"))?)
+            put_varlong(out, number.as_i64().ok_or_else(|| format!("{number:?} does not fit its schema"))?)
         }
     }
     Ok(())

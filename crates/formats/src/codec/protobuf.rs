@@ -12,6 +12,7 @@ use prost_reflect::{
     Value as Proto,
 };
 use wire::schema_id::MessageIndexes;
+use wire::varint::put_varlong;
 
 use super::expansion_limit::Expansion;
 use super::protobuf_exact::Exact;
@@ -31,23 +32,13 @@ pub fn message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescr
         .ok_or_else(|| SchemaError::new(format!("there is no message {}", name.unwrap_or("at all"))))
 }
 
-/// Writes a zigzag varint.
-pub(crate) fn put_varint(out: &mut Vec<u8>, number: usize) {
-    let mut rest = (number as u64) << 1;
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
-}
-
 /// Writes the message indexes of Confluent's wire format. The first message is a single zero.
 pub fn put_indexes(out: &mut Vec<u8>, file: &FileDescriptor, message: &MessageDescriptor) {
     match file.messages().position(|one| one.full_name() == message.full_name()) {
         None | Some(0) => out.push(0),
         Some(place) => {
-            put_varint(out, 1);
-            put_varint(out, place);
+            put_varlong(out, 1);
+            put_varlong(out, place as i64);
         }
     }
 }

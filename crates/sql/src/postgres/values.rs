@@ -1,7 +1,5 @@
 //! PostgreSQL's types, and values in its text and binary formats. Arrays, maps and structs are `json`.
 
-use std::fmt::Write as _;
-
 use base64::Engine as _;
 use num_bigint::BigInt;
 
@@ -85,13 +83,6 @@ pub(super) fn kind_of(oid: u32) -> Option<SqlType> {
     })
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
 /// Appends a value that is not null.
 pub(super) fn encode(out: &mut Vec<u8>, value: &Value, kind: &SqlType, is_binary: bool) {
     let text = match (value, is_binary) {
@@ -107,7 +98,7 @@ pub(super) fn encode(out: &mut Vec<u8>, value: &Value, kind: &SqlType, is_binary
             return encode_number(out, value, kind);
         }
         (Value::Boolean(truth), false) => if *truth { "t" } else { "f" }.to_owned(),
-        (Value::Bytes(bytes), false) => format!("\\x{}", hex(bytes)),
+        (Value::Bytes(bytes), false) => format!("\\x{}", hex::encode(bytes)),
         (Value::Double(number), false) => show_double(*number),
         (Value::Time(millis), false) => trim_fraction(format!(
             "{:02}:{:02}:{:02}.{:03}",
@@ -195,7 +186,7 @@ pub(super) fn decode_binary(oid: u32, bytes: &[u8]) -> Option<Value> {
         TIME => Value::Time((long()? / 1000).try_into().ok()?),
         TIMESTAMP | TIMESTAMPTZ => Value::Timestamp(long()?.div_euclid(1000) + EPOCH_MILLIS),
         UUID if bytes.len() == 16 => {
-            Value::text([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex(&bytes[part])).join("-"))
+            Value::text([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex::encode(&bytes[part])).join("-"))
         }
         _ => Value::text(std::str::from_utf8(bytes).ok()?),
     })

@@ -10,6 +10,7 @@ mod run;
 use std::io;
 
 use bytes::Bytes;
+use formats::codec::varint::{put_varint, take_varint};
 pub(crate) use run::{Run, RunWriter};
 
 /// A position in a sorted sequence.
@@ -22,26 +23,6 @@ pub(crate) trait Cursor: Send {
 
 pub(crate) fn corrupt(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("corrupt data: {what}"))
-}
-
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *bytes.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
 }
 
 /// Appends an entry to a block.

@@ -54,7 +54,7 @@ struct Manifest {
 }
 
 /// Most keys fit into the nodes of the memtable, which spares a cache miss for each comparison.
-type Key = smallvec::SmallVec<[u8; 32]>;
+type Key = smallvec::SmallVec<u8, 32>;
 
 /// A key, and the versions of its row.
 pub(crate) type Entry = (Key, Box<[u8]>);

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::sync::Mutex;
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, Bytes};
+use wire::reader::Reader;
+use wire::varint::put_varint;
 
 use super::aggregate::{AddValue, Aggregate, ChangeValue};
 use super::graph::{Graph, GraphNode, Place, Role, stores};
@@ -291,7 +293,7 @@ impl<K: 'static, V: 'static> Node for ChangeSink<K, V> {
         let mut change = Vec::new();
         let kind = match (&new, &old) {
             (Some(new), Some(_)) => {
-                put_varint(&mut change, new.len());
+                put_varint(&mut change, i32::try_from(new.len())?);
                 2
             }
             (Some(_), None) => 1,
@@ -306,31 +308,6 @@ impl<K: 'static, V: 'static> Node for ChangeSink<K, V> {
     }
 }
 
-/// Writes a zigzag-encoded varint, as Kafka does.
-fn put_varint(out: &mut Vec<u8>, length: usize) {
-    let mut rest = (length as u64) << 1;
-    while rest >= 0x80 {
-        out.put_u8(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.put_u8(rest as u8);
-}
-
-fn take_varint(bytes: &mut Bytes) -> Result<usize, BoxError> {
-    let mut number = 0_u64;
-    for shift in (0..35).step_by(7) {
-        if bytes.is_empty() {
-            break;
-        }
-        let byte = bytes.split_to(1)[0];
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok((number >> 1) as usize);
-        }
-    }
-    Err("a change without the length of its new value".into())
-}
-
 /// Splits an encoded change into its new and old value.
 fn parts(bytes: &Bytes) -> Result<(Option<Bytes>, Option<Bytes>), BoxError> {
     let (kind, _) = bytes.split_last().ok_or("a change without its kind")?;
@@ -339,7 +316,11 @@ fn parts(bytes: &Bytes) -> Result<(Option<Bytes>, Option<Bytes>), BoxError> {
         0 => (None, Some(data)),
         1 => (Some(data), None),
         2 => {
-            let length = take_varint(&mut data)?;
+            let mut reader = Reader::new(data.clone());
+            let length = reader.varint().ok().and_then(|length| usize::try_from(length).ok());
+            let length = length.ok_or("a change without the length of its new value")?;
+            data.advance(reader.position());
+
             if length > data.len() {
                 return Err("truncated change".into());
             }

@@ -10,11 +10,11 @@
 
 use bytes::Bytes;
 use client::RecordHeader;
+use formats::codec::varint::{put_varint, take_varint};
 
 use crate::error::Error;
 use crate::ksql::pull_executor::{Outcome, RawRecord};
 use crate::ksql::streaming_query::Place;
-use crate::storage::sorted_runs::{put_varint, take_varint};
 
 fn put_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     put_varint(out, bytes.map_or(0, |bytes| bytes.len() as u64 + 1));

@@ -197,15 +197,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
                 | u128::from(crate::clock_and_random::bits());
             (random & !(0xf000 << 64) & !(0xc << 60) | 0x4000 << 64 | 0x8 << 60).to_be_bytes()
         };
-        let digits = hex(&bytes).to_lowercase();
+        let digits = hex::encode(bytes);
         let [a, b, c, d, e] = [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]];
         Ok(Value::text(format!("{a}-{b}-{c}-{d}-{e}")))
     }),
 ];
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02X}")).collect()
-}
 
 /// Converts text in the given encoding to bytes. In `ascii`, other characters become `?`. With `lenient`, hex
 /// may be written as `0x…` or `X'…'`, and base64 may have whitespace or the alphabet for URLs.
@@ -233,14 +229,7 @@ fn to_bytes(text: &str, encoding: &str, lenient: bool) -> Result<Vec<u8>, Evalua
                 1 => return Err(EvaluationError::new(format!("invalid hex: {text}"))),
                 _ => digits.to_owned(),
             };
-            let digit = |byte: u8| char::from(byte).to_digit(16);
-            let pair = |pair: &[u8]| Some((digit(pair[0])? * 16 + digit(pair[1])?) as u8);
-            padded
-                .as_bytes()
-                .chunks(2)
-                .map(pair)
-                .collect::<Option<_>>()
-                .ok_or_else(|| EvaluationError::new(format!("invalid hex: {text}")))
+            hex::decode(padded).map_err(|_| EvaluationError::new(format!("invalid hex: {text}")))
         }
         _ => Err(EvaluationError::new(format!(
             "Unknown encoding type '{encoding}': use hex, utf8, ascii or base64"
@@ -255,7 +244,7 @@ fn from_bytes(bytes: &[u8], encoding: &str) -> Result<String, EvaluationError> {
             bytes.iter().map(|byte| if byte.is_ascii() { *byte as char } else { '\u{fffd}' }).collect()
         }
         "base64" => BASE64.encode(bytes),
-        "hex" => hex(bytes),
+        "hex" => hex::encode_upper(bytes),
         _ => {
             return Err(EvaluationError::new(format!(
                 "Unknown encoding type '{encoding}': use hex, utf8, ascii or base64"
