@@ -4,6 +4,7 @@ pub mod adapt;
 pub mod avro;
 pub(crate) mod avro_json;
 pub(crate) mod avro_plain;
+pub mod encoding_check;
 mod expansion_limit;
 pub mod json;
 pub(crate) mod json_nulls;

@@ -18,15 +18,13 @@ use prost_reflect::MessageDescriptor;
 use super::Codec;
 use crate::data::value::Value;
 
-/// Values that are nested more deeply are left to the codec.
-const DEPTH_MAX: usize = 32;
 /// The most writer schemas whose layouts a scan keeps.
 const LAYOUTS_MAX: usize = 64;
 
 /// A value on its way into an array.
 #[derive(Clone)]
 pub(crate) enum Cell {
-    /// As for [`standard_sql::ColumnBuilder::push_integer`].
+    /// As for `standard_sql::ColumnBuilder::push_integer`.
     Integer(i64),
     Double(f64),
     /// A part of the row's text.
@@ -131,7 +129,7 @@ fn cannot_fail(resolution: &Resolution) -> bool {
 }
 
 enum Writer {
-    Avro(Arc<Prepared>),
+    Avro(avro::Record),
     Protobuf(protobuf::Message),
 }
 
@@ -157,7 +155,8 @@ impl Layout {
         let absent =
             avro::fields(&schema).map(|(fields, _)| Value::Struct(vec![Value::Null; fields.len()].into()));
         let mapping = absent.and_then(|absent| Mapping::new(resolution, absent, used));
-        Self { prefix: prefix.to_vec(), plan: mapping.map(|mapping| (Writer::Avro(schema), mapping)) }
+        let writer = avro::Record::new(schema).map(Writer::Avro);
+        Self { prefix: prefix.to_vec(), plan: writer.zip(mapping) }
     }
 
     pub(super) fn of_protobuf(
@@ -201,23 +200,15 @@ impl ColumnScanner {
             row.cells[*column] = Cell::Value(value.clone());
         }
         match writer {
-            Writer::Avro(schema) => avro::scan(schema, mapping, record, data, row)?,
+            Writer::Avro(schema) => schema.scan(mapping, record, data, row)?,
             Writer::Protobuf(message) => message.scan(mapping, data, row)?,
         }
         Some(row)
     }
 }
 
-fn take_varint(data: &mut &[u8]) -> Option<u64> {
-    prost_reflect::prost::encoding::decode_varint(data).ok()
-}
-
 fn take_array<const N: usize>(data: &mut &[u8]) -> Option<[u8; N]> {
     data.split_off(..N)?.try_into().ok()
-}
-
-fn from_zigzag(number: u64) -> i64 {
-    (number >> 1) as i64 ^ -((number & 1) as i64)
 }
 
 fn utf8(bytes: &[u8]) -> Option<&str> {

@@ -2,11 +2,8 @@
 //!
 //! Invariant: the registry's state is locked to find a schema, never while data is decoded.
 
-mod avro;
-mod binary;
 mod compiled_schema;
 mod permits;
-mod protobuf;
 mod subjects;
 
 use std::cell::RefCell;

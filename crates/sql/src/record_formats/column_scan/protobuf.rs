@@ -1,12 +1,13 @@
 //! Scans the fields of a Protobuf message.
 
-use bytes::Bytes;
+use formats::codec::encoding_check::protobuf::{FieldLayout, take_delimited};
 use formats::codec::protobuf;
+use formats::codec::varint::{from_zigzag, take_varint};
 use formats::data::loss::signed;
 use prost_reflect::prost::encoding::{WireType, decode_key};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::{Cell, DEPTH_MAX, Mapping, ScannedRow, Target, from_zigzag, take_array, take_varint, utf8};
+use super::{Cell, Mapping, ScannedRow, Target, take_array, utf8};
 use crate::data::value::Value;
 
 /// One occurrence of a field.
@@ -23,19 +24,14 @@ fn take<'a>(data: &mut &'a [u8], wire_type: WireType) -> Option<Encoded<'a>> {
         WireType::Varint => take_varint(data).map(Encoded::Varint),
         WireType::ThirtyTwoBit => take_array(data).map(Encoded::Four),
         WireType::SixtyFourBit => take_array(data).map(Encoded::Eight),
-        WireType::LengthDelimited => {
-            let length = take_varint(data)?.try_into().ok()?;
-            data.split_off(..length).map(Encoded::Delimited)
-        }
+        WireType::LengthDelimited => take_delimited(data).ok().map(Encoded::Delimited),
         WireType::StartGroup | WireType::EndGroup => None,
     }
 }
 
 /// What the scan needs of a field's descriptor.
 struct Field {
-    number: u32,
-    kind: Kind,
-    wire_type: WireType,
+    layout: FieldLayout,
     is_repeated: bool,
     /// It is in a oneof with others, which it clears.
     has_alternatives: bool,
@@ -44,9 +40,7 @@ struct Field {
 impl Field {
     fn new(field: FieldDescriptor) -> Self {
         Self {
-            number: field.number(),
-            kind: field.kind(),
-            wire_type: if field.is_group() { WireType::StartGroup } else { field.kind().wire_type() },
+            layout: FieldLayout::new(&field),
             is_repeated: field.cardinality() == Cardinality::Repeated,
             has_alternatives: field.containing_oneof().is_some_and(|oneof| oneof.fields().len() > 1),
         }
@@ -54,7 +48,7 @@ impl Field {
 
     /// Returns `None` for a type that has no cell of its own.
     fn scalar(&self, value: Encoded<'_>, row: &mut ScannedRow) -> Option<Cell> {
-        Some(match (&self.kind, value) {
+        Some(match (&self.layout.kind, value) {
             (Kind::Bool, Encoded::Varint(number)) => Cell::Value(Value::Boolean(number != 0)),
             (Kind::Int32, Encoded::Varint(number)) => Cell::Integer((number as i32).into()),
             (Kind::Uint32, Encoded::Varint(number)) => Cell::Integer((number as u32).into()),
@@ -72,34 +66,6 @@ impl Field {
             _ => return None,
         })
     }
-
-    fn check(&self, wire_type: WireType, value: Encoded<'_>, depth: usize) -> Option<()> {
-        match (&self.kind, value) {
-            (_, Encoded::Delimited(mut packed)) if self.is_repeated && wire_type != self.wire_type => {
-                take(&mut packed, self.wire_type)?;
-                while !packed.is_empty() {
-                    take(&mut packed, self.wire_type)?;
-                }
-                Some(())
-            }
-            _ if wire_type != self.wire_type => None,
-            (Kind::String, Encoded::Delimited(bytes)) => utf8(bytes).map(drop),
-            (Kind::Message(message), Encoded::Delimited(bytes)) => check(message, bytes, depth + 1),
-            _ => Some(()),
-        }
-    }
-}
-
-fn check(message: &MessageDescriptor, mut data: &[u8], depth: usize) -> Option<()> {
-    // Dates, times and decimals also have a range.
-    if ["google.", "confluent."].iter().any(|prefix| message.full_name().starts_with(prefix)) {
-        return protobuf::read(Bytes::copy_from_slice(data), message).ok().map(drop);
-    }
-    while !data.is_empty() {
-        let (number, wire_type) = decode_key(&mut data).ok().filter(|_| depth < DEPTH_MAX)?;
-        Field::new(message.get_field(number)?).check(wire_type, take(&mut data, wire_type)?, depth)?;
-    }
-    Some(())
 }
 
 pub(super) struct Message {
@@ -118,10 +84,15 @@ impl Message {
         let (mut others, mut places) = (Vec::new(), Vec::new());
         while !data.is_empty() {
             let (start, (number, wire_type)) = (data, decode_key(&mut data).ok()?);
-            let place = self.fields.binary_search_by_key(&number, |field| field.number).ok()?;
-            let (field, value) = (&self.fields[place], take(&mut data, wire_type)?);
-            match mapping.targets[place] {
-                Target::Nothing if !field.has_alternatives => field.check(wire_type, value, 0)?,
+            let place = self.fields.binary_search_by_key(&number, |field| field.layout.number).ok()?;
+            let (field, target) = (&self.fields[place], mapping.targets[place]);
+            if matches!(target, Target::Nothing) && !field.has_alternatives {
+                field.layout.skip(wire_type, &mut data).ok()?;
+                continue;
+            }
+
+            let value = take(&mut data, wire_type)?;
+            match target {
                 Target::Column(column)
                     if !field.has_alternatives
                         && !field.is_repeated

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 
+use formats::codec::encoding_check::{avro, protobuf};
 use formats::codec::json_validation::Validator;
 use formats::codec::protobuf::message_at;
 use formats::codec::{CodecError, SchemaError};
@@ -10,8 +11,6 @@ use http_server::check_json_values;
 use prost_reflect::MessageDescriptor;
 use schema::Schema;
 use wire::schema_id::{Frame, FrameError};
-
-use super::{avro, protobuf};
 
 pub(crate) struct CompiledSchema {
     format: Format,

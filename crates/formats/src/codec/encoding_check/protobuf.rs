@@ -5,23 +5,29 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use bytes::Bytes;
 use prost_reflect::prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use prost_reflect::{Cardinality, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
-use super::binary::{CUT_OFF, Mismatch, TOO_DEEP, check_utf8, take_varint};
+use super::{CUT_OFF, Mismatch, SKIPPED_DEPTH_MAX, TOO_DEEP, check_utf8, take_varint};
+use crate::codec::protobuf;
 
 /// The default limit of Protobuf's libraries.
 const DEPTH_MAX: usize = 100;
 
-/// A compiled schema.
-pub(super) struct Layout {
-    pub(super) file: FileDescriptor,
-    /// The required fields of the messages that have any, by full name.
-    required: HashMap<String, Vec<FieldDescriptor>>,
+/// The required fields of the messages that have any, by the full name of the message.
+type RequiredFields = HashMap<String, Vec<FieldDescriptor>>;
+
+/// A compiled schema, for checking whole messages.
+pub struct Layout {
+    /// The schema.
+    pub file: FileDescriptor,
+    required: RequiredFields,
 }
 
 impl Layout {
-    pub(super) fn new(file: FileDescriptor) -> Self {
+    /// Compiles a schema.
+    pub fn new(file: FileDescriptor) -> Self {
         let mut required = HashMap::<_, Vec<_>>::new();
         for message in file.parent_pool().all_messages() {
             for field in message.fields().filter(|field| field.cardinality() == Cardinality::Required) {
@@ -31,21 +37,76 @@ impl Layout {
         Self { file, required }
     }
 
-    pub(super) fn check(&self, message: &MessageDescriptor, mut data: &[u8]) -> Result<(), Mismatch> {
-        self.message(message, &mut data, None, 0)
+    /// Checks that `data` is a message of this type.
+    pub fn check(&self, message: &MessageDescriptor, mut data: &[u8]) -> Result<(), Mismatch> {
+        Purpose::Validation(&self.required).message(message, &mut data, None, 0)
+    }
+}
+
+/// How the values of a field are encoded.
+pub struct FieldLayout {
+    /// The field's number.
+    pub number: u32,
+    /// The type of one value.
+    pub kind: Kind,
+    /// The wire type of one value that is not packed.
+    wire_type: WireType,
+    is_list: bool,
+}
+
+impl FieldLayout {
+    /// Looks up the encoding of a field.
+    #[inline]
+    pub fn new(field: &FieldDescriptor) -> Self {
+        let kind = field.kind();
+        let wire_type = if field.is_group() { WireType::StartGroup } else { kind.wire_type() };
+        Self { number: field.number(), kind, wire_type, is_list: field.is_list() }
     }
 
+    /// Moves `data` over one occurrence of the field, whose tag has been read and has this `wire_type`.
+    ///
+    /// Invariant: the occurrence is skipped only if [`protobuf::read`] can decode it.
+    #[inline]
+    pub fn skip(&self, wire_type: WireType, data: &mut &[u8]) -> Result<(), Mismatch> {
+        Purpose::Skipping.field(self, wire_type, data, 0)
+    }
+}
+
+/// Why data is checked. That decides the rules for its messages.
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
+    /// The data must be valid for the libraries of all consumers.
+    Validation(&'a RequiredFields),
+    /// The data must be valid for [`protobuf::read`]. Unknown fields, groups and deep nesting are refused, and so left to that function.
+    Skipping,
+}
+
+impl Purpose<'_> {
     /// Reads fields to the end of the data, or to the end tag of the group with this number.
     fn message(
-        &self,
+        self,
         message: &MessageDescriptor,
         data: &mut &[u8],
         group: Option<u32>,
         depth: usize,
     ) -> Result<(), Mismatch> {
-        if depth > DEPTH_MAX {
+        let is_skipping = matches!(self, Self::Skipping);
+        let depth_max = if is_skipping { SKIPPED_DEPTH_MAX } else { DEPTH_MAX };
+        if depth > depth_max {
             return Err(TOO_DEEP.into());
         }
+
+        if is_skipping && group.is_some() {
+            return Err("a group is not skipped".into());
+        }
+        // The dates, times and decimals of these packages also have a range, which only the decoder knows.
+        if is_skipping
+            && ["google.", "confluent."].iter().any(|package| message.full_name().starts_with(package))
+        {
+            let decoded = protobuf::read(Bytes::copy_from_slice(data), message);
+            return decoded.map(drop).map_err(|_| "a value cannot be decoded".into());
+        }
+
         let mut present = BTreeSet::new();
         while group.is_some() || !data.is_empty() {
             let (number, wire_type) = decode_key(data).map_err(|_| "a field has an invalid tag")?;
@@ -53,47 +114,52 @@ impl Layout {
                 break;
             }
             let Some(field) = message.get_field(number) else {
+                if is_skipping {
+                    return Err("an unknown field is not skipped".into());
+                }
                 skip_field(wire_type, number, data, DecodeContext::default())
                     .map_err(|_| "an unknown field is malformed")?;
                 continue;
             };
-            self.field(&field, wire_type, data, depth).map_err(|mismatch| mismatch.in_field(field.name()))?;
-            if field.cardinality() == Cardinality::Required {
+            self.field(&FieldLayout::new(&field), wire_type, data, depth)
+                .map_err(|mismatch| mismatch.in_field(field.name()))?;
+            if !is_skipping && field.cardinality() == Cardinality::Required {
                 present.insert(number);
             }
         }
-        let mut required = self.required.get(message.full_name()).into_iter().flatten();
+
+        let Self::Validation(required) = self else { return Ok(()) };
+        let mut required = required.get(message.full_name()).into_iter().flatten();
         match required.find(|field| !present.contains(&field.number())) {
             Some(field) => Err(Mismatch::from("a required value is missing").in_field(field.name())),
             None => Ok(()),
         }
     }
 
+    #[inline]
     fn field(
-        &self,
-        field: &FieldDescriptor,
+        self,
+        field: &FieldLayout,
         wire_type: WireType,
         data: &mut &[u8],
         depth: usize,
     ) -> Result<(), Mismatch> {
-        let kind = field.kind();
-        let expected = if field.is_group() { WireType::StartGroup } else { kind.wire_type() };
-        if wire_type != expected {
-            let is_packed = wire_type == WireType::LengthDelimited && field.is_list() && !field.is_group();
+        let is_group = field.wire_type == WireType::StartGroup;
+        if wire_type != field.wire_type {
+            let is_packed = wire_type == WireType::LengthDelimited && field.is_list && !is_group;
             if !is_packed {
                 return Err("a value has the wrong wire type".into());
             }
             let mut items = take_delimited(data)?;
             while !items.is_empty() {
-                skip_number(expected, &mut items)?;
+                skip_number(field.wire_type, &mut items)?;
             }
             return Ok(());
         }
-        match kind {
-            Kind::Message(inner) if field.is_group() => {
-                self.message(&inner, data, Some(field.number()), depth + 1)?
-            }
-            Kind::Message(inner) => self.message(&inner, &mut take_delimited(data)?, None, depth + 1)?,
+
+        match &field.kind {
+            Kind::Message(inner) if is_group => self.message(inner, data, Some(field.number), depth + 1)?,
+            Kind::Message(inner) => self.message(inner, &mut take_delimited(data)?, None, depth + 1)?,
             Kind::String => check_utf8(take_delimited(data)?)?,
             Kind::Bytes => _ = take_delimited(data)?,
             _ => skip_number(wire_type, data)?,
@@ -102,11 +168,14 @@ impl Layout {
     }
 }
 
-fn take_delimited<'a>(data: &mut &'a [u8]) -> Result<&'a [u8], &'static str> {
+/// Takes a length, and that many bytes, off the front of `data`.
+#[inline]
+pub fn take_delimited<'a>(data: &mut &'a [u8]) -> Result<&'a [u8], &'static str> {
     let size = usize::try_from(take_varint(data)?).map_err(|_| CUT_OFF)?;
     data.split_off(..size).ok_or(CUT_OFF)
 }
 
+#[inline]
 fn skip_number(wire_type: WireType, data: &mut &[u8]) -> Result<(), &'static str> {
     match wire_type {
         WireType::ThirtyTwoBit => _ = data.split_off(..4).ok_or(CUT_OFF)?,
@@ -118,6 +187,7 @@ fn skip_number(wire_type: WireType, data: &mut &[u8]) -> Result<(), &'static str
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use prost_reflect::prost::encoding::bytes::encode;
     use schema::Schema;
 

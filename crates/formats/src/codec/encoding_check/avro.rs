@@ -5,11 +5,12 @@
 use std::collections::HashMap;
 
 use apache_avro::Schema;
-use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Name, RecordSchema, UuidSchema};
-use formats::codec::SchemaError;
-use formats::codec::avro::{Names, is_unframed, names};
+use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Name, RecordField, RecordSchema, UuidSchema};
 
-use super::binary::{CUT_OFF, Mismatch, TOO_DEEP, check_utf8, take_varint};
+use super::{CUT_OFF, Mismatch, SKIPPED_DEPTH_MAX, TOO_DEEP, check_utf8, take_varint};
+use crate::codec::SchemaError;
+use crate::codec::avro::{Names, is_unframed, names};
+use crate::codec::varint::from_zigzag;
 
 /// The deepest nesting of types, and of values.
 const DEPTH_MAX: usize = 1000;
@@ -33,7 +34,7 @@ enum Encoding {
     Array(Box<Encoding>),
     Map(Box<Encoding>),
     Union(Vec<Encoding>),
-    /// An index into [`Layout::records`], because a record can contain itself.
+    /// An index into the compiled records, because a record can contain itself.
     Record(usize),
 }
 
@@ -48,24 +49,39 @@ struct Field {
     encoding: Encoding,
 }
 
-/// A compiled schema.
-pub(super) struct Layout {
+struct Record {
+    /// The fields that take bytes.
+    fields: Vec<Field>,
+    /// The number of the other fields.
+    empty_fields: usize,
+}
+
+/// A compiled schema, for checking whole values.
+pub struct Layout {
     /// `None` for `bytes`, which serializers write without a length, so that any data is valid.
     root: Option<Encoding>,
-    records: Vec<Vec<Field>>,
+    records: Vec<Record>,
 }
 
 impl Layout {
-    pub(super) fn new(schema: &Schema, referenced: &[Schema]) -> Result<Self, SchemaError> {
+    /// Compiles a schema, which may name the types of the `referenced` schemas.
+    pub fn new(schema: &Schema, referenced: &[Schema]) -> Result<Self, SchemaError> {
         let names = referenced.iter().chain([schema]).flat_map(names).collect();
-        let mut compiler = Compiler { names: &names, compiled: HashMap::new(), records: Vec::new() };
+        let mut compiler = Compiler::new(&names);
         let root = if is_unframed(schema) { None } else { Some(compiler.compile(schema, 0)?) };
         Ok(Self { root, records: compiler.records })
     }
 
-    pub(super) fn check(&self, data: &[u8]) -> Result<(), Mismatch> {
+    /// Checks that `data` is exactly one value of the schema.
+    pub fn check(&self, data: &[u8]) -> Result<(), Mismatch> {
         let Some(root) = &self.root else { return Ok(()) };
-        let mut reader = Reader { records: &self.records, rest: data, empty_items: 0 };
+        let mut reader = Reader {
+            records: &self.records,
+            rest: data,
+            empty_items: 0,
+            depth_max: DEPTH_MAX,
+            values_left: usize::MAX,
+        };
         reader.value(root, 0)?;
         if !reader.rest.is_empty() {
             return Err(SchemaError::new("bytes follow the end of the data"));
@@ -74,17 +90,73 @@ impl Layout {
     }
 }
 
+/// The compiled fields of a record, for a caller that decodes some of them and skips the others.
+///
+/// Invariant: a field is skipped only if [`crate::codec::avro::read`] can decode it.
+pub struct FieldLayouts {
+    fields: Vec<Encoding>,
+    records: Vec<Record>,
+}
+
+impl FieldLayouts {
+    /// Returns `None` if the fields have a type for which the invariant would not hold.
+    pub fn new(fields: &[RecordField], names: &Names) -> Option<Self> {
+        let mut compiler = Compiler::new(names);
+        let fields =
+            fields.iter().map(|field| compiler.compile(&field.schema, 0).ok()).collect::<Option<_>>()?;
+        if !compiler.agrees_with_decoder {
+            return None;
+        }
+        Some(Self { fields, records: compiler.records })
+    }
+
+    /// Returns a reader at the start of `data`.
+    #[inline]
+    pub fn reader<'a>(&'a self, data: &'a [u8]) -> Reader<'a> {
+        // The decoder limits the number of values in a record. This limit is lower than the decoder's.
+        let values_left = 1000 + 4 * data.len();
+        Reader {
+            records: &self.records,
+            rest: data,
+            empty_items: 0,
+            depth_max: SKIPPED_DEPTH_MAX,
+            values_left,
+        }
+    }
+
+    /// Moves `reader` over a value of the field at this position.
+    #[inline]
+    pub fn skip(&self, position: usize, reader: &mut Reader<'_>) -> Result<(), Mismatch> {
+        reader.value(&self.fields[position], 0)
+    }
+}
+
 struct Compiler<'a> {
     names: &'a Names,
     compiled: HashMap<&'a Name, Encoding>,
-    records: Vec<Vec<Field>>,
+    records: Vec<Record>,
+    /// Whether the decoder accepts each value of the compiled types that passes the check.
+    agrees_with_decoder: bool,
 }
 
 impl<'a> Compiler<'a> {
+    fn new(names: &'a Names) -> Self {
+        Self { names, compiled: HashMap::new(), records: Vec::new(), agrees_with_decoder: true }
+    }
+
     fn compile(&mut self, schema: &'a Schema, depth: usize) -> Result<Encoding, SchemaError> {
         if depth > DEPTH_MAX {
             return Err(SchemaError::new(format!("its types are nested more than {DEPTH_MAX} levels deep")));
         }
+
+        // The decoder refuses durations and big decimals, and reads every UUID as a string.
+        if matches!(
+            schema,
+            Schema::Duration(_) | Schema::BigDecimal | Schema::Uuid(UuidSchema::Bytes | UuidSchema::Fixed(_))
+        ) {
+            self.agrees_with_decoder = false;
+        }
+
         Ok(match schema {
             Schema::Null => Encoding::Fixed { size: 0 },
             Schema::Float => Encoding::Fixed { size: 4 },
@@ -129,32 +201,43 @@ impl<'a> Compiler<'a> {
             return Ok(known.clone());
         }
         let index = self.records.len();
-        self.records.push(Vec::new());
+        self.records.push(Record { fields: Vec::new(), empty_fields: 0 });
         self.compiled.insert(&record.name, Encoding::Record(index));
         for field in &record.fields {
             let encoding = self.compile(&field.schema, depth + 1)?;
-            if !encoding.is_empty() {
-                self.records[index].push(Field { name: field.name.clone(), encoding });
+            if encoding.is_empty() {
+                self.records[index].empty_fields += 1;
+            } else {
+                self.records[index].fields.push(Field { name: field.name.clone(), encoding });
             }
         }
-        if self.records[index].is_empty() {
+
+        if self.records[index].fields.is_empty() {
+            // The check counts this record as one value, but the decoder also counts its fields.
+            self.agrees_with_decoder &= record.fields.is_empty();
             self.compiled.insert(&record.name, Encoding::Fixed { size: 0 });
         }
         Ok(self.compiled[&record.name].clone())
     }
 }
 
-struct Reader<'a> {
-    records: &'a [Vec<Field>],
-    rest: &'a [u8],
+/// A position in Avro's binary encoding.
+pub struct Reader<'a> {
+    records: &'a [Record],
+    /// The data that has not been read yet.
+    pub rest: &'a [u8],
     empty_items: u64,
+    depth_max: usize,
+    values_left: usize,
 }
 
 impl<'a> Reader<'a> {
     fn value(&mut self, encoding: &Encoding, depth: usize) -> Result<(), Mismatch> {
-        if depth > DEPTH_MAX {
+        if depth > self.depth_max {
             return Err(TOO_DEEP.into());
         }
+        self.count_values(1)?;
+
         match encoding {
             Encoding::Fixed { size } => _ = self.take(*size)?,
             Encoding::Boolean => {
@@ -178,7 +261,9 @@ impl<'a> Reader<'a> {
                 self.value(branch, depth + 1)?;
             }
             Encoding::Record(index) => {
-                for field in &self.records[*index] {
+                let record = &self.records[*index];
+                self.count_values(record.empty_fields)?;
+                for field in &record.fields {
                     self.value(&field.encoding, depth + 1)
                         .map_err(|mismatch| mismatch.in_field(&field.name))?;
                 }
@@ -225,22 +310,35 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn take(&mut self, size: usize) -> Result<&'a [u8], &'static str> {
+    #[inline]
+    fn count_values(&mut self, count: usize) -> Result<(), &'static str> {
+        self.values_left = self.values_left.checked_sub(count).ok_or("the data has too many values")?;
+        Ok(())
+    }
+
+    /// Reads this many bytes.
+    #[inline]
+    pub fn take(&mut self, size: usize) -> Result<&'a [u8], &'static str> {
         self.rest.split_off(..size).ok_or(CUT_OFF)
     }
 
-    fn bytes(&mut self) -> Result<&'a [u8], &'static str> {
+    /// Reads a length, and that many bytes.
+    #[inline]
+    pub fn bytes(&mut self) -> Result<&'a [u8], &'static str> {
         let size = self.unsigned()?;
         self.take(size)
     }
 
-    fn unsigned(&mut self) -> Result<usize, &'static str> {
+    /// Reads a length or an index.
+    #[inline]
+    pub fn unsigned(&mut self) -> Result<usize, &'static str> {
         usize::try_from(self.long()?).map_err(|_| "a length or an index is negative")
     }
 
-    fn long(&mut self) -> Result<i64, &'static str> {
-        let zigzag = take_varint(&mut self.rest)?;
-        Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
+    /// Reads an `int` or a `long`.
+    #[inline]
+    pub fn long(&mut self) -> Result<i64, &'static str> {
+        take_varint(&mut self.rest).map(from_zigzag)
     }
 }
 
