@@ -18,7 +18,10 @@
 
 #![cfg_attr(
     not(feature = "analytics"),
-    expect(dead_code, reason = "joins, groups and sorts are planned, but not run")
+    expect(
+        dead_code,
+        reason = "the shared modules keep what only standard SQL and DataFusion's operators call"
+    )
 )]
 
 mod data;

@@ -22,7 +22,7 @@ macro_rules! outln {
 
 mod editor;
 mod entities;
-mod export;
+pub(crate) mod export;
 mod shop;
 mod table;
 

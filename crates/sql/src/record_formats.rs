@@ -2,7 +2,6 @@
 //!
 //! Invariant: a codec reads back what it wrote. Unreadable data gives an error, never a wrong value.
 
-#[cfg(feature = "analytics")]
 pub(crate) mod column_scan;
 pub(crate) mod delimited;
 mod envelopes;
@@ -213,7 +212,6 @@ pub(crate) trait Codec: Send + Sync {
     }
 
     /// Plans how to read the `used` columns of the records that have the writer schema of this one.
-    #[cfg(feature = "analytics")]
     fn layout(&self, _record: &Bytes, _used: &[bool]) -> Option<column_scan::Layout> {
         None
     }

@@ -48,8 +48,10 @@ use crate::ksql::runtime::processing_log::ProcessingLog;
 use crate::ksql::runtime::{key_framing, topic_ids};
 use crate::ksql::user_functions::{Function, check_name};
 use crate::settings::{Properties, limits};
+use crate::standard::{CapturedTables, SampledColumns};
 use crate::storage::state_dir;
 use crate::storage::table_shards::Tables;
+use crate::views::ViewRuntime;
 use command_replay::State;
 use command_topic::Statements;
 use owners::Owners;
@@ -157,12 +159,9 @@ pub(crate) struct Inner {
     pub(crate) key_samples: key_framing::KeySamples,
     pub(crate) recent_topics: undeclared_topics::RecentTopics,
     pub(crate) connect_schemas: connect_schemas::ConnectSchemas,
-    #[cfg(feature = "analytics")]
-    pub(crate) captured_tables: Arc<crate::standard::captured_tables::CapturedTables>,
-    #[cfg(feature = "analytics")]
-    pub(crate) sampled_columns: crate::standard::query::SampledColumns,
-    #[cfg(feature = "analytics")]
-    pub(crate) views: crate::views::runtime::ViewRuntime,
+    pub(crate) captured_tables: Arc<CapturedTables>,
+    pub(crate) sampled_columns: SampledColumns,
+    pub(crate) views: ViewRuntime,
     /// One for each pull query that has a thread.
     pub(crate) pull_permits: Arc<Semaphore>,
     pub(crate) pull_permits_max: usize,
@@ -226,9 +225,7 @@ impl Server {
         let cluster_id = admin.describe_cluster().await.map_err(unreachable)?.cluster_id;
         let producer = client.producer().build().await.map_err(unreachable)?;
         let owners = Arc::new(Owners::new(admin.clone(), !options.security.properties().is_empty()));
-        #[cfg(feature = "analytics")]
-        let captured_tables =
-            Arc::new(crate::standard::captured_tables::CapturedTables::new(client.clone(), admin.clone()));
+        let captured_tables = Arc::new(CapturedTables::new(client.clone(), admin.clone()));
         let mut state = State::new(registry.schemas(), properties.clone());
         let runtime = tokio::runtime::Handle::current();
         state.schema_access = Some(schema_access::SchemaAccess { owners: owners.clone(), runtime });
@@ -275,11 +272,8 @@ impl Server {
             key_samples: Default::default(),
             recent_topics: Default::default(),
             connect_schemas: Default::default(),
-            #[cfg(feature = "analytics")]
             captured_tables,
-            #[cfg(feature = "analytics")]
             sampled_columns: Default::default(),
-            #[cfg(feature = "analytics")]
             views: Default::default(),
             pull_permits: Arc::new(Semaphore::new(pull_permits_max)),
             pull_permits_max,
@@ -296,7 +290,6 @@ impl Server {
         server.spawn(server.0.tenants.clone().maintain());
         server.spawn(monitor::run(Arc::downgrade(&server.0)));
         server.spawn(topic_ids::maintain(Arc::downgrade(&server.0)));
-        #[cfg(feature = "analytics")]
         server.start_views();
         server.clear_abandoned_queries();
         if let Err(error) = server.create_processing_log().await {
@@ -327,7 +320,6 @@ impl Server {
     pub async fn close(&self) {
         let mut tasks = std::mem::take(&mut *self.0.tasks.lock());
         tasks.shutdown().await;
-        #[cfg(feature = "analytics")]
         self.close_views().await;
         tokio::join!(self.0.queries.close(), self.0.tables.close());
     }

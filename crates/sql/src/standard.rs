@@ -5,6 +5,13 @@
 pub(crate) mod captured_tables;
 pub(crate) mod errors;
 pub(crate) mod names;
+mod parquet_export;
 pub(crate) mod query;
 
+pub(crate) use captured_tables::CapturedTables;
+pub(crate) use parquet_export::ParquetExport;
+pub(crate) use query::SampledColumns;
 pub(crate) use standard_sql::TimeZone;
+
+/// Whether this build runs standard SQL.
+pub(crate) const IS_AVAILABLE: bool = true;

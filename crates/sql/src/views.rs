@@ -43,5 +43,6 @@ pub(crate) use catalog::{Change, Views};
 pub(crate) use dataflow::Dataflow;
 pub(crate) use definition::{Body, ColumnRule, Input, Materialized, Table, TopicIds, View, ViewId};
 pub(crate) use input::{Feed, unreadable_row};
+pub(crate) use runtime::ViewRuntime;
 pub(crate) use stored_source::StoredSource;
 pub(crate) use type_header::{HeaderBuffers, TypeHeader};

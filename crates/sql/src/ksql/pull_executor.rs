@@ -10,9 +10,9 @@
 
 mod decode;
 #[cfg(feature = "analytics")]
-mod decode_columns;
+pub(crate) mod decode_columns;
 mod exact_values;
-#[cfg(feature = "analytics")]
+#[cfg_attr(not(feature = "analytics"), path = "pull_executor/lowering/absent.rs")]
 mod lowering;
 mod omissions;
 mod row_operators;
@@ -27,8 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 pub(crate) use decode::Decoder;
-#[cfg(feature = "analytics")]
-pub(crate) use decode_columns::ColumnDecoder;
+pub(crate) use lowering::check_supported;
 pub(crate) use row_operators::RowByRow;
 use row_operators::{Stage, feed};
 
@@ -93,27 +92,16 @@ pub(crate) trait Storage: Sync {
 pub(crate) struct Spill {
     directory: PathBuf,
     limit: u64,
-    /// Created by the first operator that keeps rows.
-    #[cfg(feature = "analytics")]
-    operators: std::sync::OnceLock<standard_sql::Result<standard_sql::operators::Operators>>,
+    operators: lowering::LazyOperators,
 }
 
 impl Spill {
     pub(crate) fn new(directory: PathBuf, limit: u64) -> Self {
-        Self {
-            directory,
-            limit,
-            #[cfg(feature = "analytics")]
-            operators: Default::default(),
-        }
+        Self { directory, limit, operators: Default::default() }
     }
 
     pub(crate) fn used(&self) -> u64 {
-        #[cfg(feature = "analytics")]
-        if let Some(Ok(operators)) = self.operators.get() {
-            return operators.spilled_bytes() as u64;
-        }
-        0
+        self.operators.spilled_bytes()
     }
 }
 
@@ -139,18 +127,6 @@ struct Context<'a> {
 
 pub(crate) fn canceled() -> Error {
     Error::statement("The query was canceled.")
-}
-
-/// Refuses a plan that this build cannot run.
-pub(crate) fn check_supported(plan: &Plan) -> Result<()> {
-    if !cfg!(feature = "analytics")
-        && let Some(clause) = plan.nodes().into_iter().find_map(Node::analytical_clause)
-    {
-        return Err(Error::statement(format!(
-            "A pull query with {clause} needs a build with the feature `analytics`."
-        )));
-    }
-    Ok(())
 }
 
 /// Runs a plan, and passes each row of its result to `sink`, possibly from several threads.
@@ -247,10 +223,7 @@ impl<'a> Context<'a> {
                 return Ok(pipelines);
             }
             Node::Values(rows) => Box::new(|sink| rows.iter().try_for_each(|row| sink(row))),
-            #[cfg(feature = "analytics")]
             _ => Box::new(|sink| lowering::run(self, plan, sink)),
-            #[cfg(not(feature = "analytics"))]
-            _ => return check_supported(plan).map(|()| Vec::new()),
         };
         Ok(vec![pipeline(source)])
     }

@@ -4,6 +4,7 @@ use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use crate::error::{Error, Result};
+use crate::standard::ParquetExport;
 
 /// The formats of `--output`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,14 +37,11 @@ impl Output {
 }
 
 pub(super) enum Export {
-    Csv {
-        is_raw: bool,
-    },
-    #[cfg(feature = "analytics")]
-    Parquet(Box<standard_sql::ParquetWriter>, Vec<crate::Field>),
+    Csv { is_raw: bool },
+    Parquet(ParquetExport),
 }
 
-fn failed(error: impl std::fmt::Display) -> Error {
+pub(crate) fn write_error(error: impl std::fmt::Display) -> Error {
     Error::server(format!("cannot write the rows: {error}"))
 }
 
@@ -78,7 +76,8 @@ fn csv_cell(raw: &RawValue, is_raw: bool) -> String {
 impl Export {
     pub(super) fn start(output: Output, header: &Json) -> Result<Self> {
         if output == Output::Parquet {
-            return Self::parquet(header);
+            let columns = texts(&header["columnNames"]).zip(texts(&header["columnTypes"]));
+            return ParquetExport::start(columns).map(Self::Parquet);
         }
         let is_raw = output == Output::RawCsv;
         outln!(
@@ -88,45 +87,15 @@ impl Export {
         Ok(Self::Csv { is_raw })
     }
 
-    #[cfg(feature = "analytics")]
-    fn parquet(header: &Json) -> Result<Self> {
-        let column = |(name, kind): (&str, &str)| {
-            Ok(crate::Field { name: name.to_owned(), kind: crate::syntax::parser::kind(kind)? })
-        };
-        let columns = texts(&header["columnNames"])
-            .zip(texts(&header["columnTypes"]))
-            .map(column)
-            .collect::<Result<Vec<_>>>()?;
-        let writer =
-            standard_sql::ParquetWriter::new(Box::new(std::io::stdout()), &columns).map_err(failed)?;
-        Ok(Self::Parquet(Box::new(writer), columns))
-    }
-
-    #[cfg(not(feature = "analytics"))]
-    fn parquet(_: &Json) -> Result<Self> {
-        Err(Error::statement(crate::NEEDS_ANALYTICS))
-    }
-
     /// Writes a row, which is a JSON array.
     pub(super) fn row(&mut self, line: &str) -> Result<()> {
-        let cells: Vec<&RawValue> = serde_json::from_str(line).map_err(failed)?;
+        let cells: Vec<&RawValue> = serde_json::from_str(line).map_err(write_error)?;
         match self {
             Self::Csv { is_raw } => outln!(
                 "{}",
                 cells.into_iter().map(|cell| csv_cell(cell, *is_raw)).collect::<Vec<_>>().join(",")
             ),
-            #[cfg(feature = "analytics")]
-            Self::Parquet(writer, columns) => {
-                let kinds =
-                    columns.iter().map(|column| standard_sql::ParquetWriter::input_type(&column.kind));
-                let values = cells
-                    .iter()
-                    .zip(kinds)
-                    .map(|(cell, kind)| crate::record_formats::json::read_value(cell.get(), &kind));
-                writer
-                    .write(&values.collect::<Result<Vec<_>, _>>().map_err(failed)?, line.len())
-                    .map_err(failed)?;
-            }
+            Self::Parquet(export) => export.write(&cells, line.len())?,
         }
         Ok(())
     }
@@ -134,8 +103,7 @@ impl Export {
     pub(super) fn finish(self) -> Result<()> {
         match self {
             Self::Csv { .. } => Ok(()),
-            #[cfg(feature = "analytics")]
-            Self::Parquet(writer, _) => writer.finish().map_err(failed),
+            Self::Parquet(export) => export.finish(),
         }
     }
 }

@@ -18,7 +18,6 @@ use formats::codec::wire_format::{Prepared, parse_frame};
 use formats::schema_id::SchemaId;
 use registry::{Kind, Schema};
 
-#[cfg(feature = "analytics")]
 use super::column_scan::Layout;
 use super::{Codec, Encoding, Nulls, avro, json, json_schema, protobuf};
 use crate::ksql::catalog::Source;
@@ -164,7 +163,6 @@ impl Readers {
     }
 
     /// Returns a value with a prefix, and the type that its schema gives it.
-    #[cfg(feature = "analytics")]
     pub(crate) fn read(&self, bytes: &Bytes) -> Result<(Value, SqlType), CodecError> {
         let written = self.look_up(bytes, None)?;
         written.writer.read_record(written.payload)
@@ -427,7 +425,6 @@ impl Codec for Registered {
         }
     }
 
-    #[cfg(feature = "analytics")]
     fn layout(&self, record: &Bytes, used: &[bool]) -> Option<Layout> {
         let written = self.readers.look_up(record, None).ok()?;
         let (_, kind) = written.read(&self.row_type(), self.encoding.has_length_prefix).ok()?;
@@ -471,7 +468,6 @@ impl Codec for Bare {
         Ok(Some(out.into()))
     }
 
-    #[cfg(feature = "analytics")]
     fn layout(&self, _: &Bytes, used: &[bool]) -> Option<Layout> {
         let written = protobuf::infer(&self.message).ok()?;
         let resolution =

@@ -38,7 +38,6 @@ pub(crate) struct Checked {
 
 /// How a materialized view is doing.
 #[derive(Clone)]
-#[cfg_attr(not(feature = "analytics"), expect(dead_code, reason = "there are no views"))]
 pub(crate) struct ViewFigures {
     pub(crate) state: &'static str,
     pub(crate) lag: Option<i64>,
@@ -65,10 +64,8 @@ pub(crate) struct History {
     /// The records that were rejected then, but not yet counted as processed.
     pub(crate) uncounted: u64,
     /// The offsets that a stopped view would miss if it were resumed.
-    #[cfg(feature = "analytics")]
     pub(crate) gap: u64,
     /// Those that RESUME has skipped.
-    #[cfg(feature = "analytics")]
     pub(crate) missed: u64,
 }
 

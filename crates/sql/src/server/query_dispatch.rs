@@ -18,7 +18,6 @@ use crate::ksql::streaming_query::Target;
 use crate::syntax::statement::{Query, Statement};
 
 /// A query in standard SQL.
-#[cfg_attr(not(feature = "analytics"), expect(dead_code, reason = "it is refused unread"))]
 pub(crate) struct StandardRequest<'a> {
     pub(crate) sql: &'a str,
     /// PostgreSQL's type of each, or 0 if that is unknown, and its value as text.
@@ -46,7 +45,6 @@ impl<'a> StandardRequest<'a> {
     }
 
     /// The same parameters and settings for another text, whose values are not converted.
-    #[cfg(feature = "analytics")]
     pub(crate) fn of_query(&self, sql: &'a str, is_run: bool) -> Self {
         Self { sql, is_run, settings: self.settings.clone(), convert: |_, _| (), ..*self }
     }

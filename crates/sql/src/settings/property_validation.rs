@@ -120,7 +120,7 @@ fn is_effective(name: &str, value: &str) -> Result<bool> {
         | "ksql.postgres.listener"
         | "ksql.logging.processing.topic.name"
         | "ksql.logging.processing.stream.name" => true,
-        STANDARD_LISTENER if cfg!(feature = "analytics") || value.is_empty() => true,
+        STANDARD_LISTENER if crate::standard::IS_AVAILABLE || value.is_empty() => true,
         STANDARD_LISTENER => return Err(Error::statement(format!("{name}: {}", crate::NEEDS_ANALYTICS))),
         READ_ONLY_TOPICS => topic_patterns(value).map(|_| true)?,
         session_limits::DENYLIST => true,

@@ -1,6 +1,8 @@
 //! Stands in for `standard` in a build without the feature `analytics`.
 
-use crate::error::Error;
+use serde_json::value::RawValue;
+
+use crate::error::{Error, Result};
 use crate::server::Server;
 use crate::server::monitor::{Round, Watched};
 use crate::server::permissions::Rejection;
@@ -8,8 +10,39 @@ use crate::server::query_dispatch::StandardRequest;
 use crate::server::results::Results;
 use crate::server::session::Session;
 
+/// Whether this build runs standard SQL.
+pub(crate) const IS_AVAILABLE: bool = false;
+
 fn refused<T>() -> Result<T, Rejection> {
     Err(Rejection::Coded("0A000", Error::statement(crate::NEEDS_ANALYTICS)))
+}
+
+pub(crate) struct CapturedTables;
+
+impl CapturedTables {
+    pub(crate) fn new(_: client::Secured, _: client::Admin) -> Self {
+        Self
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct SampledColumns(());
+
+/// No value of this type exists, because [`Self::start`] always fails.
+pub(crate) enum ParquetExport {}
+
+impl ParquetExport {
+    pub(crate) fn start<'a>(_: impl Iterator<Item = (&'a str, &'a str)>) -> Result<Self> {
+        Err(Error::statement(crate::NEEDS_ANALYTICS))
+    }
+
+    pub(crate) fn write(&mut self, _: &[&RawValue], _: usize) -> Result<()> {
+        match *self {}
+    }
+
+    pub(crate) fn finish(self) -> Result<()> {
+        match self {}
+    }
 }
 
 /// Always UTC.

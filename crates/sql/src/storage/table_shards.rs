@@ -267,7 +267,6 @@ impl Tables {
     }
 
     /// Lets the shards of a captured table be loaded.
-    #[cfg(feature = "analytics")]
     pub(crate) fn admit_captured(&self, source: &Arc<Source>) {
         // It outlasts the leases that the query takes.
         self.captured.lock().insert(source.id, (source.clone(), Instant::now() + 6 * LEASE));

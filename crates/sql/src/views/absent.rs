@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::error::Result;
 use crate::ksql::catalog::{Catalog, Source};
+use crate::server::Server;
 
 pub(crate) type Change = serde_json::Value;
 
@@ -23,4 +24,13 @@ impl Views {
     pub(crate) fn conflicts(&self, _: &Catalog) -> BTreeSet<String> {
         BTreeSet::new()
     }
+}
+
+#[derive(Default)]
+pub(crate) struct ViewRuntime(());
+
+impl Server {
+    pub(crate) fn start_views(&self) {}
+
+    pub(crate) async fn close_views(&self) {}
 }

@@ -84,7 +84,7 @@ impl Reader {
                 let slots: Vec<usize> = slots.collect::<Option<_>>().ok_or_else(missing)?;
                 let mut scan = Scan::of_slots(source.clone(), &slots);
                 scan.source = Arc::new(source.tolerating_unused(&scan.used));
-                Rows::Source(Box::new(Decoder::for_view(&scan)?), slots)
+                Rows::Source(Box::new(Decoder::for_view(&scan, standard_sql::exact_timestamp)?), slots)
             }
         };
         let keys = (source.kind == Kind::Table).then(|| key_serde(source, None)).transpose()?;

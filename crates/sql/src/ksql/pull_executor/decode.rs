@@ -71,14 +71,13 @@ impl Decoder {
         })
     }
 
-    #[cfg(feature = "analytics")]
-    pub(crate) fn for_standard_sql(scan: &Scan) -> Result<Self> {
-        Ok(Self { exact_timestamp: Some(standard_sql::exact_timestamp), ..Self::new(scan)? })
+    /// Returns a decoder that keeps the microseconds of timestamps, in the values that `exact_timestamp` makes of them.
+    pub(crate) fn for_standard_sql(scan: &Scan, exact_timestamp: fn(i64) -> Value) -> Result<Self> {
+        Ok(Self { exact_timestamp: Some(exact_timestamp), ..Self::new(scan)? })
     }
 
-    #[cfg(feature = "analytics")]
-    pub(crate) fn for_view(scan: &Scan) -> Result<Self> {
-        let decoder = Self::for_standard_sql(scan)?;
+    pub(crate) fn for_view(scan: &Scan, exact_timestamp: fn(i64) -> Value) -> Result<Self> {
+        let decoder = Self::for_standard_sql(scan, exact_timestamp)?;
         Ok(Self { omissions: decoder.omissions.and_then(Omissions::within_columns), ..decoder })
     }
 

@@ -236,7 +236,7 @@ impl<'a> ColumnDecoder<'a> {
             scan,
             slots,
             direct: DirectDecoder::new(scan)?,
-            rows: Decoder::for_standard_sql(scan)?,
+            rows: Decoder::for_standard_sql(scan, standard_sql::exact_timestamp)?,
             skipped,
         })
     }

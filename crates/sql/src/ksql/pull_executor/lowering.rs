@@ -7,6 +7,8 @@ mod session_windows;
 mod sort;
 mod window_functions;
 
+use std::sync::OnceLock;
+
 use standard_sql::operators::Operators;
 
 use super::{Context, Outcome, Sink, Stop};
@@ -20,6 +22,24 @@ impl From<standard_sql::Error> for Stop {
     fn from(error: standard_sql::Error) -> Self {
         crate::standard::errors::from_analytics(error).into()
     }
+}
+
+/// The DataFusion operators of one query. The first step of the plan that keeps rows creates them.
+#[derive(Default)]
+pub(super) struct LazyOperators(OnceLock<standard_sql::Result<Operators>>);
+
+impl LazyOperators {
+    pub(super) fn spilled_bytes(&self) -> u64 {
+        match self.0.get() {
+            Some(Ok(operators)) => operators.spilled_bytes() as u64,
+            _ => 0,
+        }
+    }
+}
+
+/// Accepts every plan. Only a build without the feature `analytics` refuses some.
+pub(crate) fn check_supported(_: &Plan) -> Result<()> {
+    Ok(())
 }
 
 pub(super) fn run<'a>(context: &'a Context<'a>, plan: &'a Plan, sink: Sink<'_>) -> Outcome {
@@ -43,6 +63,7 @@ impl<'a> Context<'a> {
         let (spill, is_canceled) = (self.resources.spill, &self.resources.is_canceled);
         let operators = spill
             .operators
+            .0
             .get_or_init(|| Operators::new(&spill.directory, spill.limit, is_canceled.clone()));
         Ok(operators.as_ref().map_err(Clone::clone)?)
     }

@@ -39,7 +39,6 @@ impl Omissions {
     }
 
     /// For a view, whose columns are fixed: only a new field inside one of them changes a result.
-    #[cfg(feature = "analytics")]
     pub(super) fn within_columns(mut self) -> Option<Self> {
         let has_nested = has_nested(&self.columns, &self.used);
         // It stands for the columns that are yet to come.

@@ -392,7 +392,6 @@ impl Cluster {
     }
 
     /// Reads these ranges from the first timestamp of a scan on.
-    #[cfg(feature = "analytics")]
     pub(crate) fn read_topic_since(
         &self,
         scan: &Scan,

@@ -32,7 +32,6 @@ impl Offsets {
     }
 
     /// Returns the offsets of its inputs that were deleted before it committed them.
-    #[cfg(feature = "analytics")]
     pub(crate) fn deleted_unread(&self, watched: &Watched) -> u64 {
         let Some(committed) = self.committed.get(&watched.group) else { return 0 };
         let deleted = |(partition, range): &(TopicPartition, Range<i64>)| {
