@@ -1,13 +1,12 @@
 //! What both dialects share in a server: its start, sessions, permissions, the REST API, and the log of statements.
 //!
 //! ```text
-//! rest, postgres ──► session ──► command_topic ──► command_replay ──► the persistent queries of `ksql`, and `views`
-//!                       └──► query_dispatch ──► a query of `ksql` or `standard` ──► topic_scan, `storage` ──► results
+//! rest, postgres ──► session ──► a statement of `ksql` or `views` ──► command_topic ──► command_replay ──► persistent queries, views
+//!                       └──────► a query of `ksql` or `standard` ──► topic_scan, `storage` ──► results
 //! ```
 //! Invariant: a server starts whatever the command topic contains. A statement that fails on replay is
 //! skipped and reported.
 
-pub(crate) mod audit;
 pub(crate) mod bounded_queue;
 pub(crate) mod command_replay;
 pub(crate) mod command_topic;
@@ -20,7 +19,6 @@ pub(crate) mod monitor;
 pub(crate) mod owners;
 pub(crate) mod permissions;
 pub(crate) mod push_query_registry;
-pub(crate) mod query_dispatch;
 pub(crate) mod read_only_topics;
 pub(crate) mod rest;
 pub(crate) mod results;
@@ -28,6 +26,7 @@ pub(crate) mod schema_access;
 pub(crate) mod schema_registry;
 pub(crate) mod session;
 pub(crate) mod shared_memory;
+pub(crate) mod standard_request;
 pub(crate) mod tenants;
 pub(crate) mod throttle;
 pub(crate) mod topic_scan;

@@ -5,7 +5,7 @@ use pgwire::messages::response::NoticeResponse;
 
 use super::connection::Connection;
 use super::{Failure, Result, fields};
-use crate::server::query_dispatch::StandardRequest;
+use crate::server::standard_request::StandardRequest;
 
 const SAVEPOINTS_MAX: usize = 1000;
 

@@ -22,8 +22,8 @@ use crate::data::schema::{Column, Role, Schema};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 use crate::script::Dialect;
-use crate::server::query_dispatch::StandardRequest;
 use crate::server::results::{Found, Results};
+use crate::server::standard_request::StandardRequest;
 use crate::syntax::expression::Expression;
 
 const COLUMNS_MAX: usize = 1664;

@@ -4,7 +4,6 @@
 //! Progress is read from committed offsets, so every server also notices a stall on another.
 
 mod offsets;
-mod queries;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

@@ -6,9 +6,9 @@ use crate::error::{Error, Result};
 use crate::server::Server;
 use crate::server::monitor::{Round, Watched};
 use crate::server::permissions::Rejection;
-use crate::server::query_dispatch::StandardRequest;
 use crate::server::results::Results;
 use crate::server::session::Session;
+use crate::server::standard_request::StandardRequest;
 
 /// Whether this build runs standard SQL.
 pub(crate) const IS_AVAILABLE: bool = false;

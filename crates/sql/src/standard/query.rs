@@ -24,9 +24,9 @@ use crate::ksql::runtime::pull_query::{Admission, Cluster, internal_error, spawn
 use crate::processing_errors::Problems;
 use crate::server::Server;
 use crate::server::permissions::Rejection;
-use crate::server::query_dispatch::StandardRequest;
 use crate::server::results::{Found, Results, WAITING};
 use crate::server::session::Session;
+use crate::server::standard_request::StandardRequest;
 use crate::standard::errors::{from_analytics, to_analytics};
 use crate::views::statement::{Create, Noun};
 use relations::{Expansion, Needs, References};

@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::super::permissions::Rejection;
-use super::super::query_dispatch::StandardRequest;
 use super::super::results::{Found, Results};
 use super::super::session::Session;
+use super::super::standard_request::StandardRequest;
 use super::super::{Server, bounded_queue};
 use super::responses::{Answer, Failure, JSON, json, read, streamed, texts};
 use super::statements::Request;

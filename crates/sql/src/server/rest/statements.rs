@@ -7,9 +7,10 @@ use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 
 use super::super::Server;
-use super::super::session::{Refused, Session};
+use super::super::session::Session;
 use super::responses::{Answer, Failure, json, read, texts};
 use crate::ksql::runtime::entities::{entity, views};
+use crate::ksql::runtime::statement_execution::Refused;
 use crate::syntax::statement::Statement;
 
 #[derive(Debug, Deserialize)]

@@ -5,8 +5,8 @@ use serde_json::{Value as Json, json};
 use super::entity;
 use crate::server::Server;
 use crate::server::permissions::Rejection;
-use crate::server::query_dispatch::StandardRequest;
 use crate::server::session::Session;
+use crate::server::standard_request::StandardRequest;
 use crate::syntax::standard;
 
 /// Returns the materialized views that the session sees, with the fields of both the list and the descriptions of queries.

@@ -1,54 +1,20 @@
-//! Starts and explains the queries of clients.
+//! Starts and explains the pull and push queries of clients.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http_server::Operation;
 
-use super::Server;
-use super::permissions::Rejection;
-use super::results::Results;
-use super::session::Session;
 use crate::data::schema::Schema;
 use crate::error::{Error, Result};
 use crate::ksql::engine::Engine;
 use crate::ksql::pull_plan::Plan;
 use crate::ksql::stored_plan::Step;
 use crate::ksql::streaming_query::Target;
+use crate::server::Server;
+use crate::server::permissions::Rejection;
+use crate::server::results::Results;
+use crate::server::session::Session;
 use crate::syntax::statement::{Query, Statement};
-
-/// A query in standard SQL.
-pub(crate) struct StandardRequest<'a> {
-    pub(crate) sql: &'a str,
-    /// PostgreSQL's type of each, or 0 if that is unknown, and its value as text.
-    pub(crate) parameters: &'a [(u32, Option<String>)],
-    /// The name of a user without a login.
-    pub(crate) user: &'a str,
-    pub(crate) settings: BTreeMap<String, String>,
-    /// Otherwise the results have only their columns.
-    pub(crate) is_run: bool,
-    /// Applied to each value of the results, with its type.
-    pub(crate) convert: fn(&mut crate::Value, u32),
-}
-
-impl<'a> StandardRequest<'a> {
-    /// A query without a PostgreSQL session, whose results are for JSON.
-    pub(crate) fn new(sql: &'a str) -> Self {
-        Self {
-            sql,
-            parameters: &[],
-            user: "anonymous",
-            settings: crate::postgres::Settings::default().all(),
-            is_run: true,
-            convert: crate::postgres::make_readable,
-        }
-    }
-
-    /// The same parameters and settings for another text, whose values are not converted.
-    pub(crate) fn of_query(&self, sql: &'a str, is_run: bool) -> Self {
-        Self { sql, is_run, settings: self.settings.clone(), convert: |_, _| (), ..*self }
-    }
-}
 
 /// What a query would do.
 pub(crate) struct Explained {
@@ -70,7 +36,7 @@ impl Server {
     pub(crate) async fn engine_for(&self, query: &Query, session: &Session) -> Result<Engine, Rejection> {
         let mut engine = self.engine(session);
         self.declare_topics(query.sources(), &mut engine, session).await?;
-        super::permissions::authorize_query(query, &engine, session)?;
+        crate::server::permissions::authorize_query(query, &engine, session)?;
         Ok(engine)
     }
 

@@ -2,9 +2,9 @@
 
 use reports::findings::{Code, Finding, Kind, Part, Subject};
 
-use super::{History, Round, Watched};
 use crate::ksql::engine::Persistent;
 use crate::ksql::runtime::persistent_queries::Health;
+use crate::server::monitor::{History, Round, Watched};
 use crate::server::{Server, internal_topics};
 
 /// A query is also paused for a moment while its owner cannot be checked.
@@ -24,11 +24,11 @@ impl Server {
         }
     }
 
-    pub(super) fn watched_queries(&self) -> Vec<Watched> {
+    pub(crate) fn watched_queries(&self) -> Vec<Watched> {
         self.read(|state| state.engine.queries.values().map(|query| self.watch_query(query)).collect())
     }
 
-    pub(super) fn check_queries(&self, round: &mut Round<'_>) {
+    pub(crate) fn check_queries(&self, round: &mut Round<'_>) {
         for query in self.read(|state| state.engine.queries.clone()).values() {
             check(query, &self.watch_query(query), self.0.queries.health(&query.id), round);
         }

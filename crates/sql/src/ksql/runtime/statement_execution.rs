@@ -1,0 +1,406 @@
+//! Executes the statements of a request in ksqlDB's dialect, in order.
+
+use std::sync::Arc;
+
+use http_server::{Operation, ResourceType, StatusCode};
+use security::quota::QuotaType;
+use serde_json::Value as Json;
+
+use super::audit::Change;
+use super::{
+    dropped_tables, entities, guarantee, headless, join_backlog, persistent_queries, sink_retention,
+    topic_ids,
+};
+use crate::error::{Error, ErrorKind, Result};
+use crate::ksql::catalog::Source;
+use crate::ksql::engine::{Effect, Engine, Owner, Persistent};
+use crate::server::command_replay::{Entry, FORMAT, Outcome};
+use crate::server::permissions::Rejection;
+use crate::server::session::Session;
+use crate::server::throttle::{Quotas, record_size};
+use crate::server::undeclared_topics::named_sources;
+use crate::server::{Server, internal_topics, schema_registry, topics, unreachable};
+use crate::settings::limits::IDLE_TIMEOUT;
+use crate::settings::property_validation::EAGER_OUTER_JOIN;
+use crate::settings::{With, property_validation};
+use crate::syntax::statement::{Kind, Statement};
+
+/// A request runs no further statement once its responses have this size.
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
+
+/// The error of a statement, with the responses to the statements before it.
+pub(crate) struct Refused {
+    pub(crate) error: Rejection,
+    pub(crate) statement: String,
+    pub(crate) before: Vec<Json>,
+}
+
+impl Server {
+    /// Executes all statements of a script.
+    pub(crate) async fn execute(&self, sql: &str, session: &mut Session) -> Result<Vec<Json>, Refused> {
+        let whole =
+            |error: Error| Refused { error: error.into(), statement: sql.to_owned(), before: Vec::new() };
+        let statements = self.engine(session).prepare(sql).map_err(whole)?;
+        let mut warnings = self.check_properties(session).map_err(whole)?;
+        let (mut answers, mut size) = (Vec::new(), 0);
+        for (statement, text) in statements {
+            let outcome = match size > RESPONSE_BYTES_MAX {
+                true => Err(Error::statement(format!(
+                    "The responses so far exceed {RESPONSE_BYTES_MAX} bytes. Send the remaining statements in another request."
+                ))
+                .into()),
+                false => self.audited(&statement, &text, session, &mut warnings).await,
+            };
+            match outcome {
+                Ok(answer) => {
+                    size += answer.as_ref().map_or(0, |answer| answer.to_string().len());
+                    answers.extend(answer);
+                }
+                Err(error) => return Err(Refused { error, statement: text, before: answers }),
+            }
+        }
+        if let Some(last) = answers.last_mut().and_then(|last| last["warnings"].as_array_mut()) {
+            last.extend(warnings.iter().map(|message| serde_json::json!({ "message": message })));
+        }
+        Ok(answers)
+    }
+
+    async fn audited(
+        &self,
+        statement: &Statement,
+        text: &str,
+        session: &mut Session,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<Json>, Rejection> {
+        let change = self
+            .read(|state| session.caller.is_restricted().then(|| Change::of(statement, &state.engine))?);
+        let outcome = self.one(statement, text, session, warnings).await;
+        let Some(mut change) = change else { return outcome };
+        let status = match &outcome {
+            Ok(answer) => {
+                let started = answer.as_ref().and_then(|answer| answer["commandStatus"]["queryId"].as_str());
+                self.read(|state| change.add_resources(statement, &state.engine, started));
+                StatusCode::OK
+            }
+            Err(Rejection::Denied(_)) => StatusCode::FORBIDDEN,
+            Err(Rejection::Invalid(error)) if error.kind == ErrorKind::Server => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
+            Err(_) => StatusCode::BAD_REQUEST,
+        };
+        session.caller.record_change(&change.to_string(), status);
+        outcome
+    }
+
+    async fn one(
+        &self,
+        statement: &Statement,
+        text: &str,
+        session: &mut Session,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<Json>, Rejection> {
+        // The id of a push query is known only to its client.
+        if let Statement::Terminate(Some(id)) = statement
+            && self.0.clients.remove(id)
+        {
+            let outcome = Outcome { message: String::new(), query: Some(id.clone()) };
+            return Ok(Some(entities::status(statement, text, &outcome)));
+        }
+        if let Statement::Explain(inner) = statement
+            && let Statement::Select(query) = &**inner
+        {
+            return Ok(Some(entities::explained(&self.explain(query, session).await?, text, session)));
+        }
+        session.revoked_reader = self.revoked_reader(statement, session).await?;
+        self.authorize(statement, session)?;
+        self.check_not_shadowing(&named_sources(statement), session).await?;
+        if let Statement::AlterSystem { name, value } = statement {
+            warnings.extend(property_validation::session(name, value)?);
+        }
+        match statement {
+            Statement::Set { .. } | Statement::Unset(_) => {
+                warnings.extend(self.set_property(statement, session)?)
+            }
+            Statement::Define { name, value } => drop(session.variables.insert(name.clone(), value.clone())),
+            Statement::Undefine(name) => drop(session.variables.remove(name)),
+            Statement::InsertValues { target, values, .. } => {
+                let mut engine = self.engine(session);
+                let source = crate::ksql::insert_values::target(&engine.catalog, target)?;
+                self.authorize_write(&session.caller, &source.topic)?;
+                schema_registry::register(&self.0.registry, source, true).await?;
+                let framing = self.key_framing(source).await;
+                let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+                let now = now.map_or(0, |now| now.as_millis() as i64);
+                let tenant = self.0.tenants.of_session(session).await;
+                let effect =
+                    tenant.evaluate(crate::budget::is_brief(values), || engine.execute(statement, text, now));
+                if let Effect::Insert(record) = effect.await? {
+                    let size = record_size(record.key.as_ref(), record.value.as_ref());
+                    tenant.quotas.pace(QuotaType::Produce, size).await;
+                    self.insert(framing.apply(record)?).await?;
+                }
+            }
+            Statement::Create(_)
+            | Statement::CreateType { .. }
+            | Statement::DropType { .. }
+            | Statement::CreateFunction(_)
+            | Statement::DropFunction { .. }
+            | Statement::AlterSystem { .. }
+            | Statement::AlterQuery { .. }
+            | Statement::Drop { .. }
+            | Statement::Alter { .. }
+            | Statement::InsertSelect { .. }
+            | Statement::Terminate(_)
+            | Statement::Pause(_)
+            | Statement::Resume(_) => {
+                let outcome = self.change(statement, text, session).await?;
+                return Ok(Some(entities::status(statement, text, &outcome)));
+            }
+            other => return Ok(Some(entities::answer(self, other, text, session).await?)),
+        }
+        Ok(None)
+    }
+
+    /// Produces a record and waits for its acknowledgement.
+    async fn insert(&self, record: client::Record) -> Result<()> {
+        let delivery = self.0.producer.send(record).await.map_err(unreachable)?;
+        delivery.await.map(drop).map_err(unreachable)
+    }
+
+    /// The owner of what a statement creates or assigns.
+    async fn new_owner(&self, statement: &Statement, session: &Session) -> Result<Option<Owner>> {
+        let owner = match (statement, &session.user) {
+            (Statement::AlterQuery { owner, .. }, user) => {
+                let address = user.as_ref().map_or([127, 0, 0, 1].into(), |user| user.address);
+                Owner::new(owner.clone(), address)
+            }
+            // The server follows the topic of a source table for as long as its owner may read it.
+            (Statement::Create(create), Some(user)) if create.is_source && self.0.owners.has_listener() => {
+                user.clone()
+            }
+            (Statement::Create(create), user) if create.query.is_none() => return Ok(user.clone()),
+            // A server that cannot check an owner would never run the query.
+            (Statement::Create(_) | Statement::InsertSelect { .. }, Some(user))
+                if self.0.owners.has_listener() =>
+            {
+                user.clone()
+            }
+            _ => return Ok(None),
+        };
+        self.0.owners.with_password(owner).await.map(Some)
+    }
+
+    /// Executes a statement through the command topic, so that it applies to all servers.
+    async fn change(
+        &self,
+        statement: &Statement,
+        text: &str,
+        session: &Session,
+    ) -> Result<Outcome, Rejection> {
+        if self.queries_file().is_some() && !session.is_startup {
+            return Err(Error::statement(format!(
+                "This server runs the statements of {}, and accepts no others.",
+                headless::PROPERTY
+            ))
+            .into());
+        }
+        let mut entry = Entry {
+            format: FORMAT,
+            // Replay substitutes variables again.
+            sql: crate::syntax::variables::escape(text),
+            properties: session.properties.clone(),
+            owner: self.new_owner(statement, session).await?,
+            ..Entry::default()
+        };
+        if self.engine(session).properties.is(EAGER_OUTER_JOIN, false) {
+            entry.properties.insert(EAGER_OUTER_JOIN.to_owned(), true.to_string());
+        }
+        if let timeout @ 1.. = self.engine(session).properties.limit(IDLE_TIMEOUT) {
+            entry.properties.insert(IDLE_TIMEOUT.0.to_owned(), timeout.to_string());
+        }
+        entry.inferred_table = self.infer_table(statement, &entry, session).await?;
+        // Topics and schemas must exist before the statement is written.
+        let (engine, effects, before) = self.read(|state| {
+            let (engine, effects) = state.attempt_new(&mut entry)?;
+            self.authorize_effects(statement, session, (&state.engine, &engine), &effects)?;
+            Ok::<_, Rejection>((engine, effects, state.engine.queries.clone()))
+        })?;
+        let quotas = self.0.tenants.of_session(session).await.quotas;
+        let (mut dropped, mut fallback, mut notes) = (None, None, Vec::new());
+        for effect in &effects {
+            let (source, query) = match effect {
+                Effect::Created(source) => (source, None),
+                Effect::Started(id) => (&engine.queries[id].sink, Some(&engine.queries[id])),
+                Effect::Dropped { source, delete_topic, .. } => {
+                    dropped = Some((source, *delete_topic));
+                    continue;
+                }
+                _ => continue,
+            };
+            if let Some(query) = query {
+                self.check_dead_letter_topic(&session.caller, &query.properties).await?;
+                notes.extend(query_notes(query, before.get(&query.id), &engine));
+                if !before.contains_key(&query.id) && query.properties.starts_at_earliest() {
+                    notes.extend(join_backlog::note(&self.0.admin, query).await);
+                }
+                if query.properties.get(guarantee::PROPERTY).is_none() {
+                    let chosen;
+                    (chosen, fallback) = self.default_guarantee(query, before.get(&query.id)).await?;
+                    entry.properties.insert(guarantee::PROPERTY.to_owned(), chosen);
+                }
+            }
+            if query.is_none() && source.windowing.is_some() && source.schema.keys().is_empty() {
+                notes
+                    .push("It has windows but no key column, so its rows do not show their keys.".to_owned());
+            }
+            let is_new_topic = self.check_creation(&session.caller, &source.topic).await?;
+            if let Some(query) = query {
+                notes.extend(self.notes_of_lost_rows(&query.planned.reads).await);
+            } else if !is_new_topic {
+                notes.extend(self.notes_of_lost_rows(std::slice::from_ref(source)).await);
+            }
+            if is_new_topic {
+                quotas.pace(QuotaType::Mutation, source.partitions.unwrap_or(1).max(0) as usize).await;
+            }
+            let window = if let Statement::Create(create) = statement {
+                create.query.as_ref().and_then(|query| query.window)
+            } else {
+                None
+            };
+            let retention = match query {
+                Some(query) => {
+                    sink_retention::needed(&self.0.admin, query, window.and_then(|window| window.retention))
+                        .await
+                }
+                None => None,
+            };
+            let names_partitions = match statement {
+                Statement::Create(create) => With::read(&create.settings)?.text("PARTITIONS").is_some(),
+                _ => false,
+            };
+            let partitions = topics::ensure(&self.0.admin, source, names_partitions, retention).await?;
+            entry.partitions.insert(source.topic.clone(), partitions);
+            if names_partitions && source.partitions.is_some_and(|wanted| wanted != partitions) {
+                notes.push(format!("PARTITIONS has no effect: its topic exists, and has {partitions}."));
+            }
+            if let Some(query) = query {
+                entry.topic_ids = topic_ids::read(&self.0.admin, &self.0.options, query).await?;
+            }
+            if let Some((query, needed)) = query.zip(retention) {
+                notes.extend(sink_retention::note(&self.0.admin, query, needed).await);
+            }
+            if session.caller.allows(Operation::Write, ResourceType::Topic, &source.topic)
+                && !self.0.read_only.contains(&source.topic)
+            {
+                schema_registry::register(&self.0.registry, source, query.is_some()).await?;
+            }
+            if let Some(query) = query
+                .filter(|query| !before.contains_key(&query.id) && !query.properties.starts_at_earliest())
+            {
+                persistent_queries::skip_history(
+                    &self.0.options,
+                    &internal_topics::application(&self.0.options.service_id, &query.id),
+                    &query.planned,
+                    false,
+                )
+                .await?;
+            }
+            // Last, so that a statement that is refused deletes no row.
+            if !is_new_topic
+                && query
+                    .is_some_and(|query| query.planned.creates.is_some() && !before.contains_key(&query.id))
+            {
+                notes.extend(self.reuse_topic(source, &mut entry, &quotas).await?);
+            }
+        }
+        let check = |before: &Engine, after: &Engine, effects: &[Effect]| {
+            if session.is_startup && headless::is_in_effect(statement, before) {
+                return Err(Error::statement("Another server has just executed this statement."));
+            }
+            self.authorize_effects(statement, session, (before, after), effects)
+                .map_err(Rejection::into_error)
+        };
+        let mut outcome = self.0.statements.write(&entry, check).await?;
+        if let Some(fallback) = fallback {
+            tracing::warn!(query = outcome.query, "{fallback}");
+            notes.push(fallback);
+        }
+        if !notes.is_empty() {
+            outcome.message = format!("{}. {}", outcome.message, notes.join(" "));
+        }
+        let terminated: Vec<_> =
+            before.values().filter(|query| !engine.queries.contains_key(&query.id)).collect();
+        if !terminated.is_empty() {
+            self.0.queries.wait_for_stop(self.read(|state| *state.changes().borrow())).await;
+        }
+        for query in terminated {
+            let service_id = &self.0.options.service_id;
+            persistent_queries::delete_group(
+                &self.0.admin,
+                &internal_topics::application(service_id, &query.id),
+            )
+            .await;
+            let topics =
+                self.read(|state| internal_topics::obsolete_topics(service_id, query, &state.engine));
+            persistent_queries::delete_internal_topics(&self.0.admin, &topics).await;
+        }
+        if let Some((source, true)) = dropped {
+            topics::delete(&self.0.admin, std::slice::from_ref(&source.topic)).await?;
+            schema_registry::delete(&self.0.registry, source).await?;
+        } else if let Some((source, false)) = dropped
+            && let Err(error) = self.record_dropped_table(source).await
+        {
+            tracing::warn!(table = source.name, %error, "a new table of this name will keep the rows of the dropped one");
+        }
+        Ok(outcome)
+    }
+
+    /// Prepares an existing topic for the query of a new source. Returns a note if it has records.
+    async fn reuse_topic(
+        &self,
+        sink: &Source,
+        entry: &mut Entry,
+        quotas: &Arc<Quotas>,
+    ) -> Result<Option<String>> {
+        let Source { topic, name, .. } = sink;
+        let ranges = topics::ranges(&self.0.admin, topic).await?;
+        if ranges.values().all(|range| range.is_empty()) {
+            return Ok(None);
+        }
+        if let Some(dropped) = self.clear_dropped_table(sink, ranges, quotas).await? {
+            // In another partition, a new row could lose against the tombstone of its key.
+            entry.partitions.insert(topic.clone(), dropped.partitions);
+            return Ok(Some(format!(
+                "The rows of the dropped table {name} were deleted from the topic '{topic}'."
+            )));
+        }
+        entry.has_earlier_records = true;
+        let repeats = if sink.kind == Kind::Stream {
+            " If an earlier query wrote them from the same input, they can now be there twice, and double the totals over it."
+        } else {
+            ""
+        };
+        Ok(Some(format!(
+            "The topic '{topic}' already has records, which are part of {name} too.{repeats} DROP … DELETE TOPIC deletes them."
+        )))
+    }
+}
+
+/// What the response to a statement points out about the query that it starts.
+fn query_notes(query: &Persistent, replaced: Option<&Persistent>, engine: &Engine) -> Vec<String> {
+    let mut notes = Vec::from_iter(query.planned.notes.iter().cloned());
+    if replaced.is_some_and(|replaced| replaced.planned.row_rules != query.planned.row_rules) {
+        notes.push(
+            "Earlier results are not computed again, and rows that the new conditions exclude can stay. To start over, drop it and \
+             create it again."
+                .to_owned(),
+        );
+    }
+    if dropped_tables::shares_table_topic(query, engine) {
+        let topic = &query.sink.topic;
+        notes.push(format!(
+            "Another query writes the topic '{topic}', so their rows of equal keys replace each other."
+        ));
+    }
+    notes
+}
