@@ -16,6 +16,7 @@ pub mod interruption;
 mod message_error;
 #[doc(hidden)]
 pub mod plain;
+#[doc(hidden)]
 pub mod regex;
 mod schema_serde;
 #[doc(hidden)]

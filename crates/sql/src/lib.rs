@@ -1,6 +1,7 @@
 //! The SQL server: ksqlDB's dialect and standard SQL over Kafka's topics.
 //!
-//! A program that embeds the server begins with [`Server`] and [`Options`].
+//! A program that embeds the server begins with [`Server`] and [`Options`]. Items that this documentation hides serve the program
+//! `ottla`, and are not a stable API.
 //!
 //! ```text
 //!  prompt ──► server::rest      postgres             the protocols, each for both dialects
@@ -29,6 +30,7 @@ mod http_client;
 mod ksql;
 mod postgres;
 mod processing_errors;
+#[doc(hidden)]
 pub mod prompt;
 mod record_formats;
 mod server;
@@ -48,7 +50,9 @@ pub use data::types::{Field, SqlType};
 pub use error::{Error, ErrorKind, Result};
 pub use formats::data::value::Value;
 pub use ksql::user_functions::Function;
+#[doc(hidden)]
 pub use ksql_language::{Candidate, Predicate, STACK_BYTES, script};
+#[doc(hidden)]
 pub use server::embedded::{Beside, beside_node, beside_node_with, registry_on_demand};
 pub use server::{Options, Server};
 
