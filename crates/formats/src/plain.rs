@@ -13,7 +13,7 @@ use wire::varint::put_varlong;
 pub use crate::client::portable::Portable;
 use crate::codec::avro_plain::Unions;
 use crate::codec::json::Instants;
-use crate::codec::{avro, avro_plain, json_nulls, protobuf, protobuf_json, protobuf_plain};
+use crate::codec::{avro, avro_plain, json_nulls, protobuf_json, protobuf_plain};
 use crate::data::types::{Field, SqlType};
 use crate::{RegisteredSchema, Result};
 

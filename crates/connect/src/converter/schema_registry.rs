@@ -259,7 +259,7 @@ fn failed(error: formats::Error) -> Error {
 }
 
 /// Returns the error of a record that cannot be converted with the registry's current schemas and settings.
-fn registry_mismatch(message: String) -> Error {
+fn registry_mismatch(message: impl Into<String>) -> Error {
     Error::data(message).depending_on_registry()
 }
 

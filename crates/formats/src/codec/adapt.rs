@@ -119,7 +119,10 @@ pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, Codec
         (Value::Bigint(number), _, SqlType::Timestamp) => Ok(Value::Timestamp(*number)),
         (Value::Timestamp(number), _, SqlType::Bigint) => Ok(Value::Bigint(*number)),
         (Value::Date(number) | Value::Time(number), _, SqlType::Integer) => Ok(Value::Integer(*number)),
-        _ => cast(from, to).ok_or_else(|| format!("{from} cannot be read as {to}"))?(value),
+        _ => {
+            let convert = cast(from, to).ok_or_else(|| format!("{from} cannot be read as {to}"))?;
+            Ok(convert(value)?)
+        }
     }
 }
 

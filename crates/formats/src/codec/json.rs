@@ -125,16 +125,16 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, CodecError> {
         SqlType::Bigint => whole(&plain(raw)?).map(Value::Bigint).ok_or_else(wrong),
         SqlType::Date => match whole(&plain(raw)?) {
             Some(days) => days.try_into().map(Value::Date).map_err(|_| wrong()),
-            None => cast::parse(&plain(raw)?, kind),
+            None => Ok(cast::parse(&plain(raw)?, kind)?),
         },
         SqlType::Time => match whole(&plain(raw)?) {
             Some(millis @ 0..86_400_000) => Ok(Value::Time(millis as i32)),
             Some(_) => Err(wrong()),
-            None => cast::parse(&plain(raw)?, kind),
+            None => Ok(cast::parse(&plain(raw)?, kind)?),
         },
         SqlType::Timestamp => match whole(&plain(raw)?) {
             Some(millis) => Ok(Value::Timestamp(millis)),
-            None => cast::parse(&plain(raw)?, kind),
+            None => Ok(cast::parse(&plain(raw)?, kind)?),
         },
         SqlType::Double => cast::double(plain(raw)?.trim())
             .inspect(|number| loss::check_double(raw.trim_matches('"'), *number))
@@ -143,7 +143,7 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, CodecError> {
         SqlType::Decimal { precision, scale } => {
             let number: Decimal = plain(raw)?.trim().parse()?;
             Loss::Digits.note_if(number.scale > *scale && number.rescaled(*scale, Rounding::Down) != number);
-            fitted(&number, *precision, *scale)
+            Ok(fitted(&number, *precision, *scale)?)
         }
         SqlType::Bytes => BASE64
             .decode(&*plain(raw)?)

@@ -124,7 +124,7 @@ impl Validator {
         if !self.graph.can_explain(value) {
             return Err(CodecError::new(format!("#: {} does not match the schema", show(value))));
         }
-        self.compiled.validate(value).map_err(|error| describe(&error, show))
+        self.compiled.validate(value).map_err(|error| CodecError::new(describe(&error, show)))
     }
 }
 

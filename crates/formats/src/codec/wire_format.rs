@@ -9,7 +9,7 @@ use std::sync::Arc;
 use base::sync::Mutex;
 use bytes::{BufMut, Bytes};
 use schema::Schema;
-use wire::schema_id::{Frame, FrameError, SchemaId};
+use wire::schema_id::{Frame, SchemaId};
 
 use super::adapt::{adapt, expressible, spelled_as};
 use super::json_validation::Validator;
@@ -42,7 +42,8 @@ impl Written {
 
 /// Like [`Frame::parse`], but a header that holds no schema id does not hide a prefix.
 pub fn parse_frame<'a>(data: &'a [u8], header: Option<&'a [u8]>) -> Result<Frame<'a>, CodecError> {
-    Frame::parse(data, header).or_else(|error| Frame::parse(data, None).map_err(CodecError::from_cause))
+    Frame::parse(data, header)
+        .or_else(|error| Frame::parse(data, None).map_err(|_| CodecError::from_cause(error)))
 }
 
 pub(crate) fn prefix(id: i32) -> Vec<u8> {

@@ -204,7 +204,7 @@ pub(crate) fn misfit(source: &Source, value: &[u8], is_unreadable: bool) -> Opti
             || value.split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() > DOUBLE_DIGITS)
     };
     if is_unreadable {
-        return read_fields(object_text(value)?, &source.schema.values()).err();
+        return read_fields(object_text(value)?, &source.schema.values()).err().map(String::from);
     }
     let text = may_change().then(|| std::str::from_utf8(value).ok())??;
     let columns = source.schema.0.iter().filter(|column| column.role == crate::data::schema::Role::Value);

@@ -10,11 +10,11 @@ use std::sync::{Arc, OnceLock};
 
 use base::sync::Mutex;
 use bytes::Bytes;
-use formats::codec::CodecError;
 use formats::codec::adapt::{adapt, expressible, fits};
 use formats::codec::resolution::{Resolution, Shape};
 pub(crate) use formats::codec::wire_format::infer;
 use formats::codec::wire_format::{Prepared, parse_frame};
+use formats::codec::{CodecError, SchemaError};
 use formats::schema_id::SchemaId;
 use registry::{Kind, Schema};
 
@@ -372,7 +372,7 @@ impl Registered {
     }
 
     /// The schema of the columns.
-    fn definition(&self, annotated: bool) -> Result<String, CodecError> {
+    fn definition(&self, annotated: bool) -> Result<String, SchemaError> {
         let (kind, name) = (self.row_type(), self.encoding.full_name.as_deref());
         match self.kind {
             Kind::Avro => avro::define(&kind, name),

@@ -23,8 +23,8 @@ pub(crate) struct EventReader {
     readers: Readers,
 }
 
-fn misfit(column: &TypedColumn) -> String {
-    format!("its value of {} does not fit the column's type", column.name)
+fn misfit(column: &TypedColumn) -> CodecError {
+    CodecError::new(format!("its value of {} does not fit the column's type", column.name))
 }
 
 impl EventReader {
@@ -173,7 +173,7 @@ mod tests {
             (r#"{"n":1}"#, "not a change event"),
             ("\0\0\0\0\x01", "not Avro"),
         ] {
-            assert!(read(event).unwrap_err().contains(cause), "{event}");
+            assert!(read(event).unwrap_err().to_string().contains(cause), "{event}");
         }
     }
 }

@@ -3,4 +3,4 @@
 pub mod sort_key;
 pub mod user_function;
 
-pub(crate) use formats::data::{cast, decimal, time, types, value, zone};
+pub(crate) use formats::data::{CastError, cast, decimal, time, types, value, zone};

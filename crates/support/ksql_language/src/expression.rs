@@ -22,10 +22,10 @@ use arithmetic::Overflow;
 pub use like::matches as like_matches;
 
 use crate::budget::{self, Budget, Exceeded};
-use crate::data::cast;
 use crate::data::types::{SqlType, shown};
 use crate::data::value::Value;
 use crate::data::zone::Zone;
+use crate::data::{CastError, cast};
 use crate::error::{Error, EvaluationError, Result, did_you_mean};
 use crate::syntax::expression::Expression;
 
@@ -150,7 +150,7 @@ fn bounded(cast: cast::Cast, from: &SqlType, to: &SqlType) -> cast::Cast {
     }
     let kind = if is_container(to) { to.clone() } else { from.clone() };
     Arc::new(move |value| {
-        budget::reserve_value(value, &kind)?;
+        budget::reserve_value(value, &kind).map_err(CastError::new)?;
         cast(value)
     })
 }
@@ -328,7 +328,7 @@ impl<'a> Compiler<'a> {
                 let value = self.compile(value)?.run;
                 Compiled::new(SqlType::Boolean, move |env| {
                     let value = value(env).unwrap_or_else(|error| {
-                        problem(error);
+                        problem(error.into());
                         Value::Null
                     });
                     Ok(Value::Boolean(value.is_null()))
@@ -462,7 +462,7 @@ impl<'a> Compiler<'a> {
         let (cast, run) = (bounded(cast, from, kind), inside.run);
         Ok(Compiled::new(kind.clone(), move |env| {
             Ok(cast(&run(env)?).unwrap_or_else(|error| {
-                problem(error);
+                problem(error.into());
                 Value::Null
             }))
         }))

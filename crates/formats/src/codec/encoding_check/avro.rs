@@ -84,7 +84,7 @@ impl Layout {
         };
         reader.value(root, 0)?;
         if !reader.rest.is_empty() {
-            return Err(SchemaError::new("bytes follow the end of the data"));
+            return Err("bytes follow the end of the data".into());
         }
         Ok(())
     }
@@ -242,7 +242,7 @@ impl<'a> Reader<'a> {
             Encoding::Fixed { size } => _ = self.take(*size)?,
             Encoding::Boolean => {
                 if self.take(1)?[0] > 1 {
-                    return Err(SchemaError::new("a boolean is neither 0 nor 1"));
+                    return Err("a boolean is neither 0 nor 1".into());
                 }
             }
             Encoding::Int => _ = i32::try_from(self.long()?).map_err(|_| "an int has more than 32 bits")?,
@@ -251,7 +251,7 @@ impl<'a> Reader<'a> {
             Encoding::String => check_utf8(self.bytes()?)?,
             Encoding::Enum { symbols } => {
                 if self.unsigned()? >= *symbols {
-                    return Err(SchemaError::new("the enum has no such symbol"));
+                    return Err("the enum has no such symbol".into());
                 }
             }
             Encoding::Array(item) => self.blocks(|reader, count| reader.items(item, count, depth + 1))?,
@@ -286,7 +286,7 @@ impl<'a> Reader<'a> {
             let before = self.rest.len();
             read_block(self, count.unsigned_abs())?;
             if size.is_some_and(|size| size != before - self.rest.len()) {
-                return Err(SchemaError::new("a block has another size than it declares"));
+                return Err("a block has another size than it declares".into());
             }
         }
     }
@@ -297,9 +297,9 @@ impl<'a> Reader<'a> {
         }
         self.empty_items = self.empty_items.saturating_add(count);
         if self.empty_items > EMPTY_ITEMS_MAX {
-            return Err(SchemaError::new("an array has too many empty items"));
+            return Err("an array has too many empty items".into());
         }
-        Ok(())
+        Ok(self.count_values(count as usize)?)
     }
 
     fn entries(&mut self, value: &Encoding, count: u64, depth: usize) -> Result<(), Mismatch> {

@@ -187,7 +187,6 @@ fn skip_number(wire_type: WireType, data: &mut &[u8]) -> Result<(), &'static str
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use prost_reflect::prost::encoding::bytes::encode;
     use schema::Schema;
 

@@ -14,7 +14,7 @@ fn check(schema: &Json, value: &Json) -> Result<(), CodecError> {
 fn check_cases(cases: &Json) {
     for case in cases.as_array().unwrap() {
         assert_eq!(check(&case[0], &case[1]), Ok(()), "{case}");
-        assert!(check(&case[0], &case[2]).is_err_and(|why| why.starts_with('#')), "{case}");
+        assert!(check(&case[0], &case[2]).is_err_and(|why| why.to_string().starts_with('#')), "{case}");
     }
 }
 
@@ -39,7 +39,13 @@ fn each_keyword_accepts_and_rejects() {
         [{"if": {"type": "string"}, "else": {"not": {"const": 1}}}, 2, 1],
         [{"properties": {"next": {"$ref": "#"}}, "type": "object"}, {"next": {}}, {"next": {"next": 1}}],
     ]));
-    assert!(check(&json!({"not": {"$ref": "#"}}), &json!(1)).unwrap_err().contains("nested too deeply"));
+    assert!(
+        check(&json!({"not": {"$ref": "#"}}), &json!(1))
+            .unwrap_err()
+            .to_string()
+            .to_string()
+            .contains("nested too deeply")
+    );
 }
 
 #[test]
@@ -89,8 +95,11 @@ fn registry_references_resolve_by_name_whatever_the_ids() {
     let validator = Validator::new(&json!({"$schema": DRAFT_7, "$id": id, "properties": properties}), &named);
     let validator = validator.unwrap();
     assert_eq!(validator.validate(&json!({"a": "x", "b": ["y"]})), Ok(()));
-    assert_eq!(validator.validate(&json!({"a": 1})).unwrap_err(), r#"#/a: 1 is not of type "string""#);
-    assert!(validator.validate(&json!({"b": ["y", 1]})).unwrap_err().starts_with("#/b/1: "));
+    assert_eq!(
+        validator.validate(&json!({"a": 1})).unwrap_err().to_string(),
+        r#"#/a: 1 is not of type "string""#
+    );
+    assert!(validator.validate(&json!({"b": ["y", 1]})).unwrap_err().to_string().starts_with("#/b/1: "));
 }
 
 #[test]
@@ -107,7 +116,7 @@ fn a_schema_that_cannot_be_evaluated_is_an_error() {
         json!({"allOf": [{"$ref": "#"}]}),
         json!({"$ref": "#/$defs/0", "$defs": chain}),
     ] {
-        let why = check(&schema, &json!(1)).unwrap_err();
+        let why = check(&schema, &json!(1)).unwrap_err().to_string();
         assert!(why.starts_with("the schema cannot be checked: "), "{why}");
     }
 }
@@ -120,7 +129,7 @@ fn recursion_is_limited_by_the_depth_of_the_value() {
     }
     let nested = |depth| (1..depth).fold(json!(1), |inner, _| json!([inner]));
     assert_eq!(check(&schema, &nested(100)), Ok(()));
-    assert!(check(&schema, &nested(101)).unwrap_err().contains("nested too deeply"));
+    assert!(check(&schema, &nested(101)).unwrap_err().to_string().contains("nested too deeply"));
 }
 
 #[test]
@@ -129,7 +138,9 @@ fn exponentially_many_failing_branches_are_not_listed() {
     let schema = json!({"type": "object", "anyOf": [branch("-"), branch("!")]});
     let nested = |leaf| (0..60).fold(leaf, |inner, _| json!({"operand": inner}));
     assert_eq!(check(&schema, &nested(json!({}))), Ok(()));
-    assert!(check(&schema, &nested(json!(1))).unwrap_err().ends_with("does not match the schema"));
+    assert!(
+        check(&schema, &nested(json!(1))).unwrap_err().to_string().ends_with("does not match the schema")
+    );
 }
 
 #[test]
@@ -151,7 +162,7 @@ fn a_schema_that_violates_its_draft_still_checks_all_else() {
 #[test]
 fn a_pattern_that_cannot_be_evaluated_refuses_the_value_even_under_not() {
     let schema = json!({"items": {"not": {"pattern": r"^(a|aa)+\1$"}}});
-    let refusal = check(&schema, &json!([format!("{}!", "a".repeat(40))])).unwrap_err();
+    let refusal = check(&schema, &json!([format!("{}!", "a".repeat(40))])).unwrap_err().to_string();
     assert_eq!(refusal, "#: a pattern could not be evaluated, because it backtracks too often");
     assert_eq!(check(&schema, &json!(["b"])), Ok(()));
 }

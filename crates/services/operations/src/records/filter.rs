@@ -37,7 +37,7 @@ impl Filter {
         key: Option<&str>,
         value: Option<&str>,
     ) -> Result<bool, String> {
-        self.0.matches(&Texts { record, key, value })
+        Ok(self.0.matches(&Texts { record, key, value })?)
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use client::{Record, RecordHeader};
+use formats::codec::{CodecError, SchemaError};
 use serde_json::Value as Json;
 use streams::{OnError, TestDriver, Topology};
 
@@ -37,6 +38,18 @@ impl From<Error> for Failure {
 
 impl From<HttpError> for Failure {
     fn from(error: HttpError) -> Self {
+        error.to_string().into()
+    }
+}
+
+impl From<CodecError> for Failure {
+    fn from(error: CodecError) -> Self {
+        error.to_string().into()
+    }
+}
+
+impl From<SchemaError> for Failure {
+    fn from(error: SchemaError) -> Self {
         error.to_string().into()
     }
 }

@@ -194,7 +194,7 @@ impl Decoder {
         let timestamp =
             self.time.as_ref().map_or(record.place.timestamp, |time| time.find(key.as_ref(), Some(&row)));
         if timestamp < 0 && self.time.is_some() {
-            return Err(CodecError::new("the TIMESTAMP column is null, negative or unreadable"));
+            return Err("the TIMESTAMP column is null, negative or unreadable".into());
         }
         *values = row.0;
         match self.width_if_plain {

@@ -254,8 +254,9 @@ impl<'a> ColumnDecoder<'a> {
         }
         match (self.rows.try_decode(record)?, self.skipped) {
             (Ok(row), _) => append_row(row, self.slots, size(record), rows),
-            (Err(reason), Some(skipped)) => skipped.add_unreadable(&self.scan.source.topic, reason),
-            (Err(mut reason), None) => {
+            (Err(reason), Some(skipped)) => skipped.add_unreadable(&self.scan.source.topic, reason.into()),
+            (Err(reason), None) => {
+                let mut reason = String::from(reason);
                 crate::error::shorten(&mut reason);
                 return Err(Error::statement(format!(
                     "Cannot decode the record at {reason}. To leave such records out: SET '{SKIP_UNDECODABLE}' = 'true'"

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::ksql::engine::Engine;
+use crate::server::owners;
 use crate::syntax::statement::Statement;
 
 /// Longer names are truncated.
@@ -82,7 +83,7 @@ impl Change {
         });
         for query in affected {
             self.queries.insert(query.id.clone());
-            self.topics.extend(super::owners::needs(query).map(|(_, topic)| topic.to_owned()));
+            self.topics.extend(owners::needs(query).map(|(_, topic)| topic.to_owned()));
         }
     }
 }

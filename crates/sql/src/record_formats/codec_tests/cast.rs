@@ -9,7 +9,7 @@ fn values_change_their_types() {
     let check = |value: Value, from: &str, to: &str, expect: &str| {
         let to = kind(to).unwrap();
         let changed = cast(&kind(from).unwrap(), &to).unwrap()(&value);
-        assert_eq!(changed.map_or_else(|error| error, |value| text(&value, &to)), expect);
+        assert_eq!(changed.map_or_else(String::from, |value| text(&value, &to)), expect);
     };
     check(Value::text("0.99"), "STRING", "DECIMAL(2,1)", "1.0");
     check(

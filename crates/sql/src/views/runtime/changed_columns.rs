@@ -10,7 +10,7 @@ use formats::schema_id::{Frame, Part, SchemaId};
 use standard_sql::views::{Step, TypedColumn};
 
 use super::task::{Failure, Task};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::views::Captured;
 
 pub(super) struct ColumnWatch<'a> {

@@ -77,7 +77,7 @@ impl Compiler<'_> {
             )));
         };
         let (cast, run) = (bounded(cast, kind, wanted), compiled.run);
-        Ok(Compiled::new(wanted.clone(), move |env| cast(&run(env)?)).charged())
+        Ok(Compiled::new(wanted.clone(), move |env| Ok(cast(&run(env)?)?)).charged())
     }
 }
 

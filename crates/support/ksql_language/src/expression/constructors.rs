@@ -57,7 +57,7 @@ impl Compiler<'_> {
         Ok(Compiled::new(SqlType::Struct(kinds.into()), move |env| {
             let field = |run: &super::Evaluate| {
                 run(env).unwrap_or_else(|error| {
-                    problem(error);
+                    problem(error.into());
                     Value::Null
                 })
             };

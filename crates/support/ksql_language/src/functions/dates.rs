@@ -57,7 +57,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             if found.has_time() && !found.has_date() {
                 return Err(EvaluationError::new("the text has no date"));
             }
-            found.date().map(Value::Date)
+            Ok(Value::Date(found.date()?))
         },
     ),
     f("PARSE_TIME", "(STRING, STRING) -> TIME", "Parses a time in this format.", |call| {
@@ -65,7 +65,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         if found.has_date() {
             return Err(EvaluationError::new("a time has no date"));
         }
-        found.time().map(Value::Time)
+        Ok(Value::Time(found.time()?))
     }),
     f(
         "PARSE_TIMESTAMP",
@@ -117,15 +117,15 @@ pub(super) const FUNCTIONS: &[Function] = &[
 ];
 
 fn zone(call: &Call<'_>, place: usize) -> Result<Zone, EvaluationError> {
-    if call.has(place) { Zone::parse(call.text(place)) } else { Ok(UTC) }
+    if call.has(place) { Ok(Zone::parse(call.text(place))?) } else { Ok(UTC) }
 }
 
 fn format(call: &Call<'_>, millis: i64, zone: Zone) -> Result<Value, EvaluationError> {
-    Pattern::of(call.text(1))?.format(millis, zone).map(Value::text)
+    Ok(Value::text(Pattern::of(call.text(1))?.format(millis, zone)?))
 }
 
 fn parse(call: &Call<'_>) -> Result<i64, EvaluationError> {
-    Pattern::of(call.text(1))?.read(call.text(0))?.moment(zone(call, 2)?)
+    Ok(Pattern::of(call.text(1))?.read(call.text(0))?.moment(zone(call, 2)?)?)
 }
 
 /// Adds a number of units to a timestamp, with calendar arithmetic for units of variable length.

@@ -141,7 +141,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     f("MD5", "(STRING) -> STRING", "The MD5 digest in hexadecimal digits.", |call| {
         use md5::Digest as _;
-        Ok(Value::text(hex(&md5::Md5::digest(call.text(0).as_bytes())).to_lowercase()))
+        Ok(Value::text(hex::encode(md5::Md5::digest(call.text(0).as_bytes()))))
     }),
     f(
         "REPLACE",
