@@ -81,12 +81,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "",
         "The password of the registry key store.",
     ),
-    key(
-        "schema.registry.ssl.keystore.type",
-        Type::String,
-        "",
-        "Format of the key store; detected if unset.",
-    ),
+    key("schema.registry.ssl.keystore.type", Type::String, "", "Format of the key store; detected if unset."),
     key("schema.registry.ssl.key.password", Type::Password, "", "The password of the key."),
     key("proxy.host", Type::String, "", "An HTTP proxy in front of the registry."),
     key("proxy.port", Type::String, "", "The proxy's port."),
