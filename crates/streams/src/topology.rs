@@ -23,7 +23,7 @@ use crate::task::{Plan, Resource, Source, State, Task, TaskId};
 pub(crate) use subtopologies::Subtopology;
 
 /// Instantiates a node for a task.
-pub(crate) type Make = Arc<dyn Fn(&Setup<'_>) -> Result<Box<dyn Node>> + Send + Sync>;
+pub(crate) type NodeFactory = Arc<dyn Fn(&Setup<'_>) -> Result<Box<dyn Node>> + Send + Sync>;
 
 /// The global stores, which tasks can read but not write.
 pub(crate) type Globals = BTreeMap<String, Arc<RwLock<StateStore>>>;
@@ -51,11 +51,11 @@ pub(crate) enum Kind {
         reset: Option<OffsetReset>,
         global: bool,
     },
-    Processor(Make),
+    Processor(NodeFactory),
     /// A sink. If `topic` is `None`, the topic is chosen per record.
     Sink {
         topic: Option<String>,
-        make: Make,
+        make: NodeFactory,
     },
 }
 
@@ -165,7 +165,7 @@ impl Topology {
         Ok(())
     }
 
-    pub(crate) fn add_processor(&mut self, name: &str, parents: &[String], make: Make) -> Result<()> {
+    pub(crate) fn add_processor(&mut self, name: &str, parents: &[String], make: NodeFactory) -> Result<()> {
         self.add(name, parents, Kind::Processor(make)).map(drop)
     }
 
@@ -175,7 +175,7 @@ impl Topology {
         name: &str,
         topic: Option<String>,
         parents: &[String],
-        make: Make,
+        make: NodeFactory,
     ) -> Result<()> {
         self.add(name, parents, Kind::Sink { topic, make }).map(drop)
     }

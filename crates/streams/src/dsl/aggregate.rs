@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::sync::Mutex;
 
-use super::graph::{Graph, GraphNode, Place, stores};
+use super::graph::{Graph, GraphNode, GraphPosition, stores};
 use super::repartition::through_topic;
 use super::store_request::StoreUse;
 use super::stream::{KStream, rekey};
@@ -17,7 +17,7 @@ use crate::processor_node::step;
 use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::store::Materialized;
 use crate::store::versioned::Put;
-use crate::topology::Make;
+use crate::topology::NodeFactory;
 
 /// An initializer and an aggregator. Without an initial value, the first value becomes the aggregate.
 pub(crate) struct Fold<K, V, A> {
@@ -96,7 +96,7 @@ impl<K: 'static, V: Clone + 'static> Fold<K, V, V> {
 
 /// A stream grouped by key. Aggregating it produces a [`KTable`].
 pub struct KGroupedStream<K, V> {
-    pub(crate) place: Place,
+    pub(crate) place: GraphPosition,
     pub(crate) keys: SerdeRef<K>,
     pub(crate) values: SerdeRef<V>,
     pub(crate) repartition_required: bool,
@@ -249,9 +249,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
     }
 
     /// Adds an aggregation node, after a repartition topic if the key was changed upstream.
-    pub(crate) fn add(&self, graph: &mut Graph, store: &str, node: GraphNode) -> Place {
+    pub(crate) fn add(&self, graph: &mut Graph, store: &str, node: GraphNode) -> GraphPosition {
         let name = node.name.clone();
-        let (parent, source) = self.gathered(graph, store);
+        let (parent, source) = self.partitioned_by_key(graph, store);
         let node = graph.add_below(&[parent], node);
         let mut place = self.place.at(node, name);
         place.sources = source.map_or(place.sources, |source| [source].into());
@@ -260,7 +260,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedStream<K, V> {
 
     /// Returns the node whose output is partitioned by key, and the source node of its repartition topic, if
     /// any.
-    pub(crate) fn gathered(&self, graph: &mut Graph, store: &str) -> (usize, Option<String>) {
+    pub(crate) fn partitioned_by_key(&self, graph: &mut Graph, store: &str) -> (usize, Option<String>) {
         if !self.repartition_required {
             return (self.place.node, None);
         }
@@ -288,7 +288,7 @@ pub(crate) struct Aggregate<K, A> {
 
 impl<K: 'static, A: 'static> Aggregate<K, A> {
     /// Builds the node that adds each record to its key's aggregate, and forwards the change.
-    pub(crate) fn make<V: 'static>(&self, fold: Fold<K, V, A>) -> Make {
+    pub(crate) fn make<V: 'static>(&self, fold: Fold<K, V, A>) -> NodeFactory {
         let (spec, old) = (self.spec.clone(), self.sends_old_values.clone());
         Arc::new(move |setup| {
             let (store, fold) = (spec.open(setup)?, fold.clone());

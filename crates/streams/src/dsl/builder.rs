@@ -8,7 +8,7 @@ use regex_lite::Regex;
 
 use super::consumed_and_produced::Consumed;
 use super::global_table::GlobalKTable;
-use super::graph::{GraphNode, Next, Place, Role, Shared};
+use super::graph::{GraphNode, GraphPosition, Next, Role, SharedGraph};
 use super::processor_api::StoreBuilder;
 use super::store_request::StoreUse;
 use super::stream::KStream;
@@ -78,7 +78,7 @@ impl TopicPattern {
 /// Builds a [`Topology`] with the DSL.
 #[derive(Clone)]
 pub struct StreamsBuilder {
-    pub(crate) graph: Shared,
+    pub(crate) graph: SharedGraph,
 }
 
 impl Default for StreamsBuilder {
@@ -99,7 +99,7 @@ const TABLE_SOURCE: &str = "KTABLE-SOURCE-";
 impl StreamsBuilder {
     /// Creates an empty builder.
     pub fn new() -> Self {
-        Self { graph: Shared::new() }
+        Self { graph: SharedGraph::new() }
     }
 
     /// Creates a stream from one or more topics.
@@ -139,8 +139,8 @@ impl StreamsBuilder {
     }
 
     /// Returns the position at a new node, whose records come from the source node named `source`.
-    fn place(&self, node: usize, name: String, source: String) -> Place {
-        Place {
+    fn place(&self, node: usize, name: String, source: String) -> GraphPosition {
+        GraphPosition {
             graph: self.graph.clone(),
             node,
             name,

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::aggregate::{Aggregate, ChangeValue, Fold, KGroupedStream};
-use super::graph::{Graph, GraphNode, Next, Place, Shared, no_stores, stores};
+use super::graph::{Graph, GraphNode, GraphPosition, Next, SharedGraph, no_stores, stores};
 use super::store_request::StoreUse;
 use super::stream::pass_through;
 use super::table::{KTable, TableNode};
@@ -13,7 +13,7 @@ use super::table_store::TableSpec;
 use super::time_windows::{WindowTable, aggregate as aggregate_in_windows};
 use crate::serdes::{DefaultSerde, SerdeRef, TimeWindowed};
 use crate::store::{Materialized, WindowShape};
-use crate::topology::Make;
+use crate::topology::NodeFactory;
 use crate::window_definitions::{EmitStrategy, TimeWindows, Windowed};
 
 type Initial<A> = Arc<dyn Fn() -> A + Send + Sync>;
@@ -21,11 +21,16 @@ type Initial<A> = Arc<dyn Fn() -> A + Send + Sync>;
 /// One cogrouped stream, with its value type erased.
 trait Member<K, A>: Send + Sync {
     /// Returns the node whose output is partitioned by key, and the names of the source nodes that feed that node.
-    fn gathered(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>);
+    fn partitioned_by_key(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>);
     /// Builds the node that adds this stream's records to the shared table.
-    fn make(&self, table: &Aggregate<K, A>, initial: &Initial<A>) -> Make;
+    fn make(&self, table: &Aggregate<K, A>, initial: &Initial<A>) -> NodeFactory;
     /// Builds the node that adds this stream's records to the shared windowed table.
-    fn make_in_windows(&self, table: &WindowTable<K, A>, windows: TimeWindows, initial: &Initial<A>) -> Make;
+    fn make_in_windows(
+        &self,
+        table: &WindowTable<K, A>,
+        windows: TimeWindows,
+        initial: &Initial<A>,
+    ) -> NodeFactory;
 }
 
 struct Stream<K, V, A> {
@@ -41,23 +46,28 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde, A: DefaultSerde> Stream<K, V, A> 
 }
 
 impl<K: DefaultSerde + Clone, V: DefaultSerde, A: DefaultSerde> Member<K, A> for Stream<K, V, A> {
-    fn gathered(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
-        let (node, source) = self.grouped.gathered(graph, store);
+    fn partitioned_by_key(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
+        let (node, source) = self.grouped.partitioned_by_key(graph, store);
         (node, source.map_or_else(|| self.grouped.place.sources.clone(), |source| [source].into()))
     }
 
-    fn make(&self, table: &Aggregate<K, A>, initial: &Initial<A>) -> Make {
+    fn make(&self, table: &Aggregate<K, A>, initial: &Initial<A>) -> NodeFactory {
         table.make(self.fold(initial))
     }
 
-    fn make_in_windows(&self, table: &WindowTable<K, A>, windows: TimeWindows, initial: &Initial<A>) -> Make {
+    fn make_in_windows(
+        &self,
+        table: &WindowTable<K, A>,
+        windows: TimeWindows,
+        initial: &Initial<A>,
+    ) -> NodeFactory {
         aggregate_in_windows(table, windows, EmitStrategy::OnWindowUpdate, self.fold(initial))
     }
 }
 
 /// Several grouped streams with the same key type that feed one aggregate.
 pub struct CogroupedKStream<K, A> {
-    graph: Shared,
+    graph: SharedGraph,
     keys: SerdeRef<K>,
     members: Vec<Arc<dyn Member<K, A>>>,
     next: Next,
@@ -139,13 +149,13 @@ impl<K: DefaultSerde + Clone, A: DefaultSerde> CogroupedKStream<K, A> {
     }
 
     /// Adds an aggregation node per stream, and a node that merges them.
-    fn merge(&self, store: &str, node: impl Fn(&dyn Member<K, A>, &str) -> GraphNode) -> Place {
+    fn merge(&self, store: &str, node: impl Fn(&dyn Member<K, A>, &str) -> GraphNode) -> GraphPosition {
         let mut graph = self.graph.lock();
 
         let mut sources = BTreeSet::new();
         let mut parents = Vec::new();
         for member in &self.members {
-            let (parent, member_sources) = member.gathered(&mut graph, store);
+            let (parent, member_sources) = member.partitioned_by_key(&mut graph, store);
             sources.extend(member_sources);
             parents.push(parent);
         }
@@ -161,7 +171,7 @@ impl<K: DefaultSerde + Clone, A: DefaultSerde> CogroupedKStream<K, A> {
         let name = graph.name_part(given, "-cogroup-merge", "COGROUPKSTREAM-MERGE-");
         let merge = GraphNode::processor(&name, pass_through(), no_stores(), Vec::new());
         let node = graph.add_below(&nodes, merge);
-        Place { graph: self.graph.clone(), node, name, sources, next: Next::default() }
+        GraphPosition { graph: self.graph.clone(), node, name, sources, next: Next::default() }
     }
 }
 

@@ -27,7 +27,7 @@ use crate::serdes::{DefaultSerde, Serde, SerdeRef};
 use crate::source_and_sink::{TopicSink, TopicSource};
 use crate::store::engine::after_prefix;
 use crate::store::{Kind, Layout, StoreSpec};
-use crate::topology::{Make, Topics, Topology};
+use crate::topology::{NodeFactory, Topics, Topology};
 
 /// The Murmur3 hash of a serialized left row; `None` if the row was deleted.
 type Hash = Option<[u8; 16]>;
@@ -286,14 +286,14 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         foreign_key: ForeignKey<K, V, F>,
         is_left: bool,
         topic: String,
-    ) -> (Make, Role) {
-        let knows_versions = Arc::new(AtomicBool::new(false));
-        let versions = knows_versions.clone();
+    ) -> (NodeFactory, Role) {
+        let has_versioned_input = Arc::new(AtomicBool::new(false));
+        let versions = has_versioned_input.clone();
         let (keys, values, foreign_keys) = (self.keys.clone(), self.values.clone(), foreign_keys.clone());
-        let make: Make = Arc::new(move |setup| {
+        let make: NodeFactory = Arc::new(move |setup| {
             let (keys, values) = (keys.clone(), values.clone());
             let (foreign_keys, foreign_key) = (foreign_keys.clone(), foreign_key.clone());
-            let knows_versions = versions.load(Ordering::Relaxed);
+            let has_versioned_input = versions.load(Ordering::Relaxed);
             let topic = setup.topic(&topic);
             let [value_topic, foreign_key_topic, primary_key_topic] =
                 ["vh", "fk", "pk"].map(|part| format!("{topic}-{part}"));
@@ -302,7 +302,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                     context.drop_record("it has no key");
                     return Ok(());
                 };
-                if knows_versions && !flow.is_latest {
+                if has_versioned_input && !flow.is_latest {
                     context.drop_record("it is out of order in a versioned table");
                     return Ok(());
                 }
@@ -354,7 +354,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         });
 
         let mark_versioned = Arc::new(move |_: &str| {
-            knows_versions.store(true, Ordering::Relaxed);
+            has_versioned_input.store(true, Ordering::Relaxed);
         });
         (make, Role::Versioned(mark_versioned))
     }
@@ -370,7 +370,7 @@ struct Subscribers<K, F> {
 
 impl<K: 'static, F: 'static> Subscribers<K, F> {
     /// Builds the node that updates the subscription store.
-    fn receive(&self) -> Make {
+    fn receive(&self) -> NodeFactory {
         let (name, foreign_keys, topic) =
             (self.store.name.clone(), self.foreign_keys.clone(), self.topic.clone());
         Arc::new(move |setup| {
@@ -407,22 +407,22 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
     }
 
     /// Builds the node that sends a response to every subscriber of a changed right row.
-    fn fan_out<R: Clone + 'static>(&self) -> (Make, Role) {
+    fn fan_out<R: Clone + 'static>(&self) -> (NodeFactory, Role) {
         let (name, topic) = (self.store.name.clone(), self.topic.clone());
         let (foreign_keys, keys) = (self.foreign_keys.clone(), self.keys.clone());
-        let knows_versions = Arc::new(AtomicBool::new(false));
-        let versions = knows_versions.clone();
-        let make: Make = Arc::new(move |setup| {
+        let has_versioned_input = Arc::new(AtomicBool::new(false));
+        let versions = has_versioned_input.clone();
+        let make: NodeFactory = Arc::new(move |setup| {
             let (store, foreign_keys, keys) = (setup.store(&name)?, foreign_keys.clone(), keys.clone());
             let topic = setup.topic(&topic);
             let [foreign_key_topic, primary_key_topic] = ["fk", "pk"].map(|part| format!("{topic}-{part}"));
-            let knows_versions = versions.load(Ordering::Relaxed);
+            let has_versioned_input = versions.load(Ordering::Relaxed);
             Ok(step(move |context, flow| {
                 let Some(key) = flow.key::<F>() else {
                     context.drop_record("it has no key");
                     return Ok(());
                 };
-                if knows_versions && !flow.is_latest {
+                if has_versioned_input && !flow.is_latest {
                     context.drop_record("it is out of order in a versioned table");
                     return Ok(());
                 }
@@ -441,7 +441,7 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
             }))
         });
 
-        let mark_versioned = Arc::new(move |_: &str| knows_versions.store(true, Ordering::Relaxed));
+        let mark_versioned = Arc::new(move |_: &str| has_versioned_input.store(true, Ordering::Relaxed));
         (make, Role::Versioned(mark_versioned))
     }
 }
@@ -451,7 +451,7 @@ fn respond_to_subscription<K: 'static, F: 'static, R: 'static>(
     rows: OpenView<F, R>,
     keys: SerdeRef<K>,
     topic: String,
-) -> Make {
+) -> NodeFactory {
     Arc::new(move |setup| {
         let (mut rows, keys) = (rows(setup)?, keys.clone());
         let primary_key_topic = format!("{}-pk", setup.topic(&topic));
@@ -491,7 +491,7 @@ fn resolve_with<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static>(
     join: Join<V, R, J>,
     retry: Option<Retry<K, V, F>>,
     topic: String,
-) -> Make {
+) -> NodeFactory {
     let retry = retry.map(Arc::new);
     Arc::new(move |setup| {
         let topic = setup.topic(&topic);
@@ -579,7 +579,7 @@ fn write_to<K: 'static, V: 'static>(name: &str, topic: &str, produced: Produced<
     let (node, topic) = (name.to_owned(), topic.to_owned());
     let write = move |topology: &mut Topology, placement: &Placement| {
         let (name, produced) = (topic.clone(), produced.clone());
-        let make: Make = Arc::new(move |setup| {
+        let make: NodeFactory = Arc::new(move |setup| {
             let topic = setup.topic(&name);
             Ok(Box::new(TopicSink::new(Arc::new(move |_, _| topic.clone()), &produced)))
         });

@@ -10,7 +10,7 @@ use super::table_store::TableSpec;
 use crate::processor_node::step;
 use crate::serdes::SerdeRef;
 use crate::store::{Kind, Layout, StoreSpec};
-use crate::topology::Make;
+use crate::topology::NodeFactory;
 
 /// A table that is fully replicated to every instance. A stream can join it on any key derived from its
 /// records, and need not be co-partitioned with it.
@@ -72,7 +72,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         join: JoinRow<V, R, J>,
     ) -> KStream<K, J> {
         let (spec, select) = (table.spec.clone(), Arc::new(select));
-        let make: Make = Arc::new(move |setup| {
+        let make: NodeFactory = Arc::new(move |setup| {
             let (rows, select, join) = (spec.open(setup)?, select.clone(), join.clone());
             Ok(step(move |context, flow| {
                 let key = flow.value::<V>().map(|value| select(flow.key(), value));

@@ -12,7 +12,7 @@ use base::sync::{Mutex, MutexGuard};
 use super::store_request::{StoreRequest, StoreUse};
 use crate::error::{Error, Result};
 use crate::store::{Materialized, StoreSpec};
-use crate::topology::{Make, Topology};
+use crate::topology::{NodeFactory, Topology};
 
 /// Build-time information that a node receives when it is added to the topology.
 #[derive(Debug)]
@@ -94,7 +94,7 @@ impl GraphNode {
     }
 
     /// Creates a processor node. `own` stores are resolved at build time; `others` belong to other nodes.
-    pub(crate) fn processor(name: &str, make: Make, own: OwnStores, others: Vec<String>) -> Self {
+    pub(crate) fn processor(name: &str, make: NodeFactory, own: OwnStores, others: Vec<String>) -> Self {
         let node = name.to_owned();
         Self::new(
             name,
@@ -390,9 +390,9 @@ impl Graph {
 
 /// The graph shared by a builder and all its streams and tables.
 #[derive(Clone)]
-pub(crate) struct Shared(Arc<Mutex<Graph>>);
+pub(crate) struct SharedGraph(Arc<Mutex<Graph>>);
 
-impl Shared {
+impl SharedGraph {
     pub(crate) fn new() -> Self {
         Self(Arc::new(Mutex::new(Graph::new())))
     }
@@ -418,8 +418,8 @@ impl Next {
 
 /// The graph node to which a stream or table attaches its next operator.
 #[derive(Clone)]
-pub(crate) struct Place {
-    pub(crate) graph: Shared,
+pub(crate) struct GraphPosition {
+    pub(crate) graph: SharedGraph,
     pub(crate) node: usize,
     pub(crate) name: String,
     /// The names of the source nodes of the node's sub-topology.
@@ -427,7 +427,7 @@ pub(crate) struct Place {
     pub(crate) next: Next,
 }
 
-impl Place {
+impl GraphPosition {
     /// Returns the position at another node of the same sub-topology, without options for the next operator.
     pub(crate) fn at(&self, node: usize, name: String) -> Self {
         Self { graph: self.graph.clone(), node, name, sources: self.sources.clone(), next: Next::default() }
@@ -439,7 +439,7 @@ impl Place {
     }
 
     /// Adds a stateless processor as a child of this node.
-    pub(crate) fn step(&self, prefix: &str, make: Make) -> Self {
+    pub(crate) fn step(&self, prefix: &str, make: NodeFactory) -> Self {
         let mut graph = self.graph.lock();
         let name = graph.name(self.next.name.as_deref(), prefix);
         let node = graph.add_below(&[self.node], GraphNode::processor(&name, make, no_stores(), Vec::new()));
@@ -448,7 +448,7 @@ impl Place {
     }
 
     /// Requires the source topics of `self` and `other` to be co-partitioned. Returns the union of their sources.
-    pub(crate) fn copartition(&self, other: &Place) -> BTreeSet<String> {
+    pub(crate) fn copartition(&self, other: &GraphPosition) -> BTreeSet<String> {
         let all: BTreeSet<String> = self.sources.union(&other.sources).cloned().collect();
         self.graph.lock().copartition(all.clone());
         all

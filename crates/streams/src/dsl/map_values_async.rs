@@ -8,7 +8,7 @@ use super::stream::KStream;
 use crate::error::BoxError;
 use crate::processor_node::{Context, Flow, Node};
 use crate::task::{Call, Data};
-use crate::topology::Make;
+use crate::topology::NodeFactory;
 
 impl<K: Clone + Send + 'static, V: Clone + 'static> KStream<K, V> {
     /// Maps each value with an async function, such as a call to another service. Up to `max_in_flight` records per
@@ -39,7 +39,7 @@ impl<K: Clone + Send + 'static, V: Clone + 'static> KStream<K, V> {
         F: Future<Output = Result<R, BoxError>> + Send + 'static,
     {
         let map = Arc::new(map);
-        let make: Make = Arc::new(move |_| {
+        let make: NodeFactory = Arc::new(move |_| {
             let (map, types) = (map.clone(), PhantomData);
             Ok(Box::new(AsyncMap::<K, V, _> { map, max_in_flight: max_in_flight.max(1), types }))
         });

@@ -18,7 +18,7 @@ use crate::serdes::{DefaultSerde, from_bytes, to_bytes};
 use crate::store::engine::{Order, after_prefix};
 use crate::store::{Kind, Layout, StoreSpec, WindowShape};
 use crate::task::{PunctuationType, Schedule};
-use crate::topology::Make;
+use crate::topology::NodeFactory;
 use crate::window_definitions::ms;
 
 /// A record as processors see it.
@@ -503,13 +503,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         stores: &[&str],
         keeps_key: bool,
         prefix: &str,
-    ) -> (super::graph::Place, bool)
+    ) -> (super::graph::GraphPosition, bool)
     where
         P: Processor<K, V, K2, V2>,
     {
         let names: Vec<String> = stores.iter().map(|name| (*name).to_owned()).collect();
         let named = names.clone();
-        let make: Make = Arc::new(move |setup| {
+        let make: NodeFactory = Arc::new(move |setup| {
             let store =
                 |name: &String| Ok::<_, Error>((name.clone(), (setup.store(name)?, setup.changelog(name))));
             let stores = named.iter().map(store).collect::<Result<_, _>>()?;

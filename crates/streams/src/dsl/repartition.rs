@@ -9,7 +9,7 @@ use super::stream::KStream;
 use crate::processor_node::step;
 use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::source_and_sink::{TopicSink, TopicSource};
-use crate::topology::{Make, Topics};
+use crate::topology::{NodeFactory, Topics};
 
 const SUFFIX: &str = "-repartition";
 
@@ -64,7 +64,7 @@ pub(crate) fn through_topic<K: 'static, V: 'static>(
     let write = move |topology: &mut crate::topology::Topology, placement: &super::graph::Placement| {
         topology.add_internal_topic(&topic, partitions);
         let drops_null_keys = placement.drops_null_keys;
-        let make: Make = Arc::new(move |_| {
+        let make: NodeFactory = Arc::new(move |_| {
             Ok(step(
                 move |context, flow| {
                     if flow.key.is_some() || !drops_null_keys { context.forward(flow) } else { Ok(()) }
@@ -74,7 +74,7 @@ pub(crate) fn through_topic<K: 'static, V: 'static>(
         topology.add_processor(&filter, &placement.parents, make)?;
 
         let (name, produced) = (topic.clone(), produced.clone());
-        let make: Make = Arc::new(move |setup| {
+        let make: NodeFactory = Arc::new(move |setup| {
             let name = setup.topic(&name);
             Ok(Box::new(TopicSink::new(Arc::new(move |_, _| name.clone()), &produced)))
         });

@@ -19,7 +19,7 @@ use crate::error::{BoxError, Error, Result};
 use crate::processor_node::{Context, Flow, step};
 use crate::serdes::{DefaultSerde, SerdeRef, SessionWindowed};
 use crate::store::{Layout, Materialized, StoreSpec};
-use crate::topology::{Make, Setup};
+use crate::topology::{NodeFactory, Setup};
 use crate::window_definitions::{EmitStrategy, SessionWindows, Window, Windowed};
 
 impl<K, V> IntoWindowed<K, V> for SessionWindows {
@@ -256,7 +256,7 @@ impl<K: Clone + 'static, A: 'static> SessionTable<K, A> {
         emit: EmitStrategy,
         fold: Fold<K, V, A>,
         merge: Merge<K, A>,
-    ) -> Make {
+    ) -> NodeFactory {
         let (spec, old) = (self.spec.clone(), self.sends_old_values.clone());
         let side = self.side.clone();
         Arc::new(move |setup| {

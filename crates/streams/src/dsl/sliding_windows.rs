@@ -23,7 +23,7 @@ use crate::processor_node::{Context, Flow, step};
 use crate::serdes::DefaultSerde;
 use crate::store::engine::Order;
 use crate::store::{Materialized, WindowShape};
-use crate::topology::Make;
+use crate::topology::NodeFactory;
 use crate::window_definitions::{EmitStrategy, SlidingWindows, Window, Windowed};
 
 impl<K, V> IntoWindowed<K, V> for SlidingWindows {
@@ -98,7 +98,7 @@ impl<K: DefaultSerde + Clone, V: DefaultSerde> SlidingWindowedKStream<K, V> {
         table.add(&self.stream, make, grace.saturating_add(1), difference)
     }
 
-    fn make<A: DefaultSerde>(&self, table: &WindowTable<K, A>, fold: Fold<K, V, A>) -> Make {
+    fn make<A: DefaultSerde>(&self, table: &WindowTable<K, A>, fold: Fold<K, V, A>) -> NodeFactory {
         let (spec, old) = (table.spec.clone(), table.sends_old_values.clone());
         let (windows, emit) = (self.windows, self.emit);
         Arc::new(move |setup| {

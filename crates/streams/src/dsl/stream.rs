@@ -6,13 +6,13 @@ use std::sync::Arc;
 use base::sync::Mutex;
 
 use super::consumed_and_produced::Produced;
-use super::graph::{GraphNode, Place, no_stores};
+use super::graph::{GraphNode, GraphPosition, no_stores};
 use crate::error::BoxError;
 use crate::processor_node::step;
 use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::source_and_sink::{TopicName, TopicSink};
 use crate::store::Materialized;
-use crate::topology::Make;
+use crate::topology::NodeFactory;
 
 /// A record stream. Each operator returns a new stream, and a stream can feed several operators.
 ///
@@ -21,7 +21,7 @@ use crate::topology::Make;
 /// [`peek`](Self::peek) unchanged. A step that needs the value for a new key or new records drops, logs and counts
 /// tombstones. To process tombstones, read the topic with values of type `Option<V>`.
 pub struct KStream<K, V> {
-    pub(crate) place: Place,
+    pub(crate) place: GraphPosition,
     /// Whether the key was changed, so that key-based operators must repartition first.
     pub(crate) repartition_required: bool,
     pub(crate) keys: Option<SerdeRef<K>>,
@@ -50,7 +50,7 @@ impl<K, V> fmt::Debug for KStream<K, V> {
 
 impl<K, V> KStream<K, V> {
     pub(crate) fn new(
-        place: Place,
+        place: GraphPosition,
         repartition_required: bool,
         keys: Option<SerdeRef<K>>,
         values: Option<SerdeRef<V>>,
@@ -103,7 +103,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Keeps the records that match the predicate.
     pub fn filter(&self, keep: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> Self {
         let keep = Arc::new(keep);
-        let make: Make = Arc::new(move |_| {
+        let make: NodeFactory = Arc::new(move |_| {
             let keep = keep.clone();
             Ok(step(move |context, flow| match flow.value::<V>() {
                 Some(value) if !keep(flow.key(), value) => Ok(()),
@@ -131,7 +131,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         map: impl Fn(&V) -> Result<R, BoxError> + Send + Sync + 'static,
     ) -> KStream<K, R> {
         let map = Arc::new(map);
-        let make: Make = Arc::new(move |_| {
+        let make: NodeFactory = Arc::new(move |_| {
             let map = map.clone();
             Ok(step(move |context, flow| {
                 let mapped = flow.value::<V>().map(|value| map(value)).transpose()?;
@@ -148,7 +148,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         map: impl Fn(&V) -> I + Send + Sync + 'static,
     ) -> KStream<K, R> {
         let map = Arc::new(map);
-        let make: Make = Arc::new(move |_| {
+        let make: NodeFactory = Arc::new(move |_| {
             let map = map.clone();
             Ok(step(move |context, flow| {
                 let Some(value) = flow.value::<V>() else {
@@ -176,7 +176,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         map: impl Fn(Option<&K>, &V) -> Result<(K2, V2), BoxError> + Send + Sync + 'static,
     ) -> KStream<K2, V2> {
         let map = Arc::new(map);
-        let make: Make = Arc::new(move |_| {
+        let make: NodeFactory = Arc::new(move |_| {
             let map = map.clone();
             Ok(step(move |context, flow| {
                 let Some(value) = flow.value::<V>() else {
@@ -196,7 +196,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
     ) -> KStream<K2, V2> {
         let map = Arc::new(map);
-        let make: Make = Arc::new(move |_| {
+        let make: NodeFactory = Arc::new(move |_| {
             let map = map.clone();
             Ok(step(move |context, flow| {
                 let Some(value) = flow.value::<V>() else {
@@ -222,7 +222,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Calls the function for each record and passes it on.
     pub fn peek(&self, action: impl Fn(Option<&K>, &V) + Send + Sync + 'static) -> Self {
         let action = Arc::new(action);
-        let make: Make = Arc::new(move |_| {
+        let make: NodeFactory = Arc::new(move |_| {
             let action = action.clone();
             Ok(step(move |context, flow| {
                 if let Some(value) = flow.value::<V>() {
@@ -249,7 +249,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         action: impl Fn(Option<&K>, &V) -> Result<(), BoxError> + Send + Sync + 'static,
     ) {
         let action = Arc::new(action);
-        let make: Make = Arc::new(move |_| {
+        let make: NodeFactory = Arc::new(move |_| {
             let action = action.clone();
             Ok(step(move |_, flow| flow.value::<V>().map_or(Ok(()), |value| action(flow.key(), value))))
         });
@@ -274,7 +274,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn split(&self) -> Split<K, V> {
         let branches: Predicates<K, V> = Arc::default();
         let shared = branches.clone();
-        let make: Make = Arc::new(move |_| {
+        let make: NodeFactory = Arc::new(move |_| {
             let branches = shared.lock().clone();
             Ok(step(move |context, flow| {
                 let takes = |branch: &Predicate<K, V>| {
@@ -325,7 +325,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let given = produced.name.as_deref().or(self.place.next.name.as_deref());
         let name = graph.name(given, "KSTREAM-SINK-");
 
-        let make: Make = Arc::new(move |_| Ok(Box::new(TopicSink::new(choose.clone(), &produced))));
+        let make: NodeFactory = Arc::new(move |_| Ok(Box::new(TopicSink::new(choose.clone(), &produced))));
         let node = name.clone();
         let write =
             Arc::new(move |topology: &mut crate::topology::Topology, placement: &super::graph::Placement| {
@@ -338,7 +338,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
 /// Builds the node that sets each record's key with `select`.
 pub(crate) fn rekey<K: 'static, V: 'static, K2: 'static>(
     select: impl Fn(Option<&K>, &V) -> K2 + Send + Sync + 'static,
-) -> Make {
+) -> NodeFactory {
     let select = Arc::new(select);
     Arc::new(move |_| {
         let select = select.clone();
@@ -352,7 +352,7 @@ pub(crate) fn rekey<K: 'static, V: 'static, K2: 'static>(
     })
 }
 
-pub(crate) fn pass_through() -> Make {
+pub(crate) fn pass_through() -> NodeFactory {
     Arc::new(|_| Ok(step(|context, flow| context.forward(flow))))
 }
 

@@ -23,7 +23,7 @@ use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::store::engine::Order;
 use crate::store::key_value::KeyValueStore;
 use crate::store::{Layout, Materialized, StoreSpec, WindowShape};
-use crate::topology::{Make, Setup, Topology};
+use crate::topology::{NodeFactory, Setup, Topology};
 use crate::window_definitions::JoinWindows;
 
 type Join<L, R, J> = Arc<dyn Fn(Option<&L>, Option<&R>) -> J + Send + Sync>;
@@ -240,7 +240,7 @@ struct JoinNodes {
     stores: [StoreSpec; 2],
     outer_store: Option<StoreSpec>,
     /// The factories of the left side's node, of the right side's node, and of the single node of a self-join.
-    make: [Make; 3],
+    make: [NodeFactory; 3],
 }
 
 impl JoinNodes {
@@ -263,7 +263,7 @@ impl JoinNodes {
 }
 
 /// Builds the node that stores one side's records. A record is joined before it is stored.
-fn store_records<K: 'static, V: 'static>(spec: &WindowSpec<K, V>) -> Make {
+fn store_records<K: 'static, V: 'static>(spec: &WindowSpec<K, V>) -> NodeFactory {
     let spec = spec.clone();
     Arc::new(move |setup| {
         let store = spec.open(setup)?;
@@ -317,7 +317,7 @@ struct Side<K, T, O, J, L, R> {
 }
 
 impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Side<K, T, O, J, L, R> {
-    fn make(self) -> Make {
+    fn make(self) -> NodeFactory {
         let side = Arc::new(self);
         Arc::new(move |setup| {
             let mut joiner = Joiner::new(side.clone(), setup)?;
@@ -606,7 +606,7 @@ fn self_join<K: 'static, V: 'static, R: 'static, J: 'static>(
     spec: &WindowSpec<K, V>,
     windows: JoinWindows,
     join: Join<V, R, J>,
-) -> Make {
+) -> NodeFactory {
     let spec = spec.clone();
     Arc::new(move |setup| {
         let (store, join) = (spec.open(setup)?, join.clone());

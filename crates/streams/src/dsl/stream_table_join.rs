@@ -11,7 +11,7 @@ use crate::processor_node::{Context, Flow, step};
 use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::store::time_ordered_buffer::Cause;
 use crate::store::{Kind, Layout, StoreSpec};
-use crate::topology::Make;
+use crate::topology::NodeFactory;
 use crate::window_definitions::ms;
 
 /// Joins a value with a table row. Returns `None` if there is no result.
@@ -101,7 +101,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let view = table.table.view();
         let buffer_parts = buffer.clone().map(|store| (store.name, keys.clone(), values));
         let open = view.open;
-        let make: Make = Arc::new(move |setup| {
+        let make: NodeFactory = Arc::new(move |setup| {
             let joiner = RowJoiner { table: open(setup)?, is_left, join: join.clone() };
             match &buffer_parts {
                 None => Ok(unbuffered_join(joiner)),

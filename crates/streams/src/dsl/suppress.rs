@@ -11,7 +11,7 @@ use crate::processor_node::{Flow, step};
 use crate::serdes::{DefaultSerde, SerdeRef, from_bytes, to_bytes};
 use crate::store::time_ordered_buffer::{Cause, Waiting};
 use crate::store::{Kind, Layout, StoreSpec};
-use crate::topology::Make;
+use crate::topology::NodeFactory;
 use crate::window_definitions::{Windowed, ms};
 
 /// What to do when the buffer exceeds its limits.
@@ -144,7 +144,7 @@ fn make<K: 'static, V: 'static>(
     suppressed: &Suppressed<K>,
     wait: i64,
     (keys, values): (SerdeRef<K>, SerdeRef<V>),
-) -> Make {
+) -> NodeFactory {
     let (buffer, window_end) = (suppressed.buffer, suppressed.window_end);
     let name = store.to_owned();
     Arc::new(move |setup| {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::graph::{GraphNode, Place, Role, no_stores, stores};
+use super::graph::{GraphNode, GraphPosition, Role, no_stores, stores};
 use super::store_request::StoreUse;
 use super::stream::KStream;
 use super::table_source::view_of;
@@ -15,7 +15,7 @@ use crate::processor_node::{Context, step};
 use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::store::Materialized;
 use crate::store::versioned::Put;
-use crate::topology::{Make, Setup};
+use crate::topology::{NodeFactory, Setup};
 
 /// Looks up a key's value and timestamp from another node. A versioned table is read as of the given time.
 pub(crate) type Getter<K, V> =
@@ -40,7 +40,7 @@ pub(crate) trait TableNode<K, V>: Send + Sync {
 
 /// A changelog stream, viewed as the latest value per key. A table can feed several operators.
 pub struct KTable<K, V> {
-    pub(crate) place: Place,
+    pub(crate) place: GraphPosition,
     pub(crate) table: Arc<dyn TableNode<K, V>>,
     pub(crate) keys: SerdeRef<K>,
     pub(crate) values: SerdeRef<V>,
@@ -65,7 +65,7 @@ impl<K, V> fmt::Debug for KTable<K, V> {
 
 impl<K, V> KTable<K, V> {
     pub(crate) fn new(
-        place: Place,
+        place: GraphPosition,
         table: Arc<dyn TableNode<K, V>>,
         keys: SerdeRef<K>,
         values: SerdeRef<V>,
@@ -165,7 +165,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             spec,
             is_filter,
             sends_old_values: Arc::default(),
-            knows_versions: Arc::default(),
+            has_versioned_input: Arc::default(),
         });
         if is_filter && self.table.send_old_values(false) {
             table.sends_old_values.store(true, Ordering::Relaxed);
@@ -174,8 +174,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let own = stores(table.spec.iter().map(|spec| spec.store.clone()).collect());
         let mut node = GraphNode::processor(&name, table.make(), own, Vec::new());
         if is_filter {
-            let knows_versions = table.knows_versions.clone();
-            node.role = Role::Versioned(Arc::new(move |_| knows_versions.store(true, Ordering::Relaxed)));
+            let has_versioned_input = table.has_versioned_input.clone();
+            node.role =
+                Role::Versioned(Arc::new(move |_| has_versioned_input.store(true, Ordering::Relaxed)));
         }
         node.is_versioned = materialized.as_ref().map(|materialized| materialized.history.is_some());
         let node = graph.add_below(&[self.place.node], node);
@@ -188,7 +189,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let mut graph = self.place.graph.lock();
         let name = graph.name(self.place.next.name.as_deref(), "KTABLE-TOSTREAM-");
         let (keys, values, own) = (self.keys.clone(), self.values.clone(), name.clone());
-        let make: Make = Arc::new(move |setup| {
+        let make: NodeFactory = Arc::new(move |setup| {
             let (keys, values, topic) = (keys.clone(), values.clone(), setup.changelog(&own));
             Ok(Box::new(ToStream {
                 keys,
@@ -217,13 +218,13 @@ struct Transformed<K, V, R> {
     spec: Option<TableSpec<K, R>>,
     is_filter: bool,
     sends_old_values: Arc<AtomicBool>,
-    knows_versions: Arc<AtomicBool>,
+    has_versioned_input: Arc<AtomicBool>,
 }
 
 impl<K: 'static, V: 'static, R: 'static> Transformed<K, V, R> {
-    fn make(&self) -> Make {
+    fn make(&self) -> NodeFactory {
         let (map, spec, is_filter) = (self.map.clone(), self.spec.clone(), self.is_filter);
-        let (old, versions) = (self.sends_old_values.clone(), self.knows_versions.clone());
+        let (old, versions) = (self.sends_old_values.clone(), self.has_versioned_input.clone());
         Arc::new(move |setup| {
             let map = map.clone();
             let store = spec.as_ref().map(|spec| spec.open(setup)).transpose()?;

@@ -17,7 +17,7 @@ use wire::reader::Reader;
 use wire::varint::put_varint;
 
 use super::aggregate::{AddValue, Aggregate, ChangeValue};
-use super::graph::{Graph, GraphNode, Place, Role, stores};
+use super::graph::{Graph, GraphNode, GraphPosition, Role, stores};
 use super::store_request::StoreUse;
 use super::table::KTable;
 use super::table_store::TableSpec;
@@ -29,11 +29,11 @@ use crate::source_and_sink::outgoing;
 use crate::store::Materialized;
 use crate::store::versioned::Put;
 use crate::task::{Input, Source};
-use crate::topology::{Make, Topics};
+use crate::topology::{NodeFactory, Topics};
 
 /// A table regrouped by a new key. Aggregating it produces another [`KTable`].
 pub struct KGroupedTable<K, V> {
-    place: Place,
+    place: GraphPosition,
     keys: SerdeRef<K>,
     values: SerdeRef<V>,
     given: Option<String>,
@@ -65,18 +65,21 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         select: impl Fn(&K, &V) -> (K2, V2) + Send + Sync + 'static,
     ) -> KGroupedTable<K2, V2> {
         let select = Arc::new(select);
-        let knows_versions = Arc::new(std::sync::atomic::AtomicBool::new(false));
-        let versions = knows_versions.clone();
-        let make: Make = Arc::new(move |_| {
+        let has_versioned_input = Arc::new(std::sync::atomic::AtomicBool::new(false));
+        let versions = has_versioned_input.clone();
+        let make: NodeFactory = Arc::new(move |_| {
             let select = select.clone();
-            let knows_versions = versions.load(Ordering::Relaxed);
+            let has_versioned_input = versions.load(Ordering::Relaxed);
             Ok(step(move |context, flow| {
                 let Some(key) = flow.key::<K>() else {
                     return Err("the record has no key".into());
                 };
-                if knows_versions && !flow.is_latest {
+                if has_versioned_input && !flow.is_latest {
                     return Ok(());
                 }
+
+                // A row that stays in its group is one change. A row that moves is subtracted from one group and added
+                // to another.
                 let new = flow.value::<V>().map(|value| select(key, value));
                 let old = flow.old::<V>().map(|value| select(key, value));
                 match (&new, &old) {
@@ -93,14 +96,16 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                 }
             }))
         });
+
         let given = self.place.next.name.clone();
         let mut graph = self.place.graph.lock();
         let name = graph.name(given.as_deref(), "KTABLE-SELECT-");
         let node = GraphNode::processor(&name, make, super::graph::no_stores(), Vec::new());
-        let tell = Arc::new(move |_: &str| knows_versions.store(true, Ordering::Relaxed));
-        let node = graph.add_below(&[self.place.node], node.with_role(Role::Versioned(tell)));
+        let mark_versioned = Arc::new(move |_: &str| has_versioned_input.store(true, Ordering::Relaxed));
+        let node = graph.add_below(&[self.place.node], node.with_role(Role::Versioned(mark_versioned)));
         drop(graph);
         self.table.send_old_values(true);
+
         KGroupedTable {
             place: self.place.at(node, name),
             keys: K2::default_serde(),
@@ -112,7 +117,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
 }
 
 /// The initializer, adder and subtractor of a table aggregation.
-struct Balance<K, V, A> {
+struct TableAggregator<K, V, A> {
     initial: Arc<dyn Fn() -> Option<A> + Send + Sync>,
     add: AddValue<K, V, A>,
     subtract: ChangeValue<K, V, A>,
@@ -139,7 +144,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
     pub fn count(&self) -> KTable<K, i64> {
         self.fold(
             "KTABLE-AGGREGATE-",
-            Balance {
+            TableAggregator {
                 initial: Arc::new(|| Some(0)),
                 add: Arc::new(|_, _, count: Option<i64>| count.unwrap_or_default() + 1),
                 subtract: Arc::new(|_, _, count| count - 1),
@@ -162,7 +167,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
         };
         self.fold(
             "KTABLE-REDUCE-",
-            Balance {
+            TableAggregator {
                 initial: Arc::new(|| None),
                 add: Arc::new(add),
                 subtract: Arc::new(move |_, value, aggregate| subtract(aggregate, value)),
@@ -182,7 +187,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
         };
         self.fold(
             "KTABLE-AGGREGATE-",
-            Balance {
+            TableAggregator {
                 initial: Arc::new(move || Some(initial())),
                 add: Arc::new(add),
                 subtract: Arc::new(subtract),
@@ -190,7 +195,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
         )
     }
 
-    fn fold<A: DefaultSerde>(&self, prefix: &str, balance: Balance<K, V, A>) -> KTable<K, A> {
+    /// Adds the aggregation node and its store, after a repartition topic. `prefix` begins the node's generated name.
+    fn fold<A: DefaultSerde>(&self, prefix: &str, aggregator: TableAggregator<K, V, A>) -> KTable<K, A> {
         let materialized = self.place.next.store(StoreUse::Table).unwrap_or_default();
         let mut graph = self.place.graph.lock();
         let store = graph.store_name(&materialized, "KTABLE-AGGREGATE-");
@@ -198,14 +204,16 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
         let sink = graph.name_part(given, "-sink", "KSTREAM-SINK-");
         let source = graph.name_part(given, "-source", "KSTREAM-SOURCE-");
         let name = graph.name(given, prefix);
-        let (parent, source) = self.gathered(&mut graph, &store, (sink, source));
+        let (parent, source) = self.partitioned_by_key(&mut graph, &store, (sink, source));
+
         let spec = TableSpec::new(store, &materialized, self.keys.clone(), A::default_serde());
         let table = Arc::new(Aggregate { spec, sends_old_values: Arc::default() });
-        let make = aggregate(&table, Arc::new(balance));
+        let make = aggregate(&table, Arc::new(aggregator));
         let mut node = GraphNode::processor(&name, make, stores(vec![table.spec.store.clone()]), Vec::new());
         node.is_versioned = Some(materialized.history.is_some());
         let node = graph.add_below(&[parent], node);
         drop(graph);
+
         let mut place = self.place.at(node, name);
         place.sources = [source].into();
         KTable::new(place, table, self.keys.clone(), A::default_serde())
@@ -213,7 +221,12 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
 
     /// Returns the repartition node and the name of its source. Aggregations of one named grouping share
     /// them.
-    fn gathered(&self, graph: &mut Graph, store: &str, (sink, source): (String, String)) -> (usize, String) {
+    fn partitioned_by_key(
+        &self,
+        graph: &mut Graph,
+        store: &str,
+        (sink, source): (String, String),
+    ) -> (usize, String) {
         let mut shared = self.repartitioned.lock();
         let (node, source) = match &*shared {
             Some(known) if self.given.is_some() => known.clone(),
@@ -227,6 +240,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
         (node, source)
     }
 
+    /// Creates the node that writes changes to a repartition topic and reads them back.
     fn through_topic(&self, topic: String, sink: String, source: String) -> GraphNode {
         let (keys, values) = (self.keys.clone(), self.values.clone());
         let name = source.clone();
@@ -234,7 +248,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
         let write = move |topology: &mut crate::topology::Topology, placement: &super::graph::Placement| {
             topology.add_internal_topic(&topic, None);
             let (name, keys, values) = (topic.clone(), keys.clone(), values.clone());
-            let make: Make = Arc::new(move |setup| {
+            let make: NodeFactory = Arc::new(move |setup| {
                 let (keys, values) = (keys.clone(), values.clone());
                 Ok(Box::new(ChangeSink { topic: setup.topic(&name), keys, values }))
             });
@@ -245,29 +259,34 @@ impl<K: DefaultSerde, V: DefaultSerde> KGroupedTable<K, V> {
     }
 }
 
+/// Builds the node that applies each change to its group's aggregate.
 fn aggregate<K: 'static, V: 'static, A: 'static>(
     table: &Aggregate<K, A>,
-    balance: Arc<Balance<K, V, A>>,
-) -> Make {
+    aggregator: Arc<TableAggregator<K, V, A>>,
+) -> NodeFactory {
     let (spec, old) = (table.spec.clone(), table.sends_old_values.clone());
     Arc::new(move |setup| {
-        let (store, balance) = (spec.open(setup)?, balance.clone());
+        let (store, aggregator) = (spec.open(setup)?, aggregator.clone());
         let sends_old_values = old.load(Ordering::Relaxed);
         Ok(step(move |context, flow| {
             let Some(key) = flow.key::<K>() else { return Err("the record has no key".into()) };
+
             let bytes = store.key(key)?;
             let before = store.get(context, &bytes, None)?;
             let timestamp = before.as_ref().map_or(flow.timestamp, |(_, time)| flow.timestamp.max(*time));
             let before = before.map(|(aggregate, _)| aggregate);
             let old = before.as_ref().filter(|_| sends_old_values).map(|old| store.copy(old)).transpose()?;
+
+            // The old value is subtracted before the new value is added, as in Kafka Streams.
             let mut aggregate = match (before, flow.old::<V>()) {
-                (Some(before), Some(value)) => Some((balance.subtract)(key, value, before)),
+                (Some(before), Some(value)) => Some((aggregator.subtract)(key, value, before)),
                 (before, _) => before,
             };
             if let Some(value) = flow.value::<V>() {
-                let begun = aggregate.or_else(&*balance.initial);
-                aggregate = Some((balance.add)(key, value, begun));
+                let current = aggregate.or_else(&*aggregator.initial);
+                aggregate = Some((aggregator.add)(key, value, current));
             }
+
             let put = store.put(context, &bytes, aggregate.as_ref(), timestamp)?;
             if put == Put::Expired {
                 return Ok(());
@@ -279,6 +298,7 @@ fn aggregate<K: 'static, V: 'static, A: 'static>(
     })
 }
 
+/// Writes changes to the repartition topic, in the encoding shown at the top of this file.
 struct ChangeSink<K, V> {
     topic: Arc<str>,
     keys: SerdeRef<K>,
@@ -290,6 +310,7 @@ impl<K: 'static, V: 'static> Node for ChangeSink<K, V> {
         let key = to_bytes(&*self.keys, &self.topic, flow.key())?;
         let new = to_bytes(&*self.values, &self.topic, flow.value())?;
         let old = to_bytes(&*self.values, &self.topic, flow.old())?;
+
         let mut change = Vec::new();
         let kind = match (&new, &old) {
             (Some(new), Some(_)) => {
@@ -302,6 +323,7 @@ impl<K: 'static, V: 'static> Node for ChangeSink<K, V> {
         };
         change.extend(new.into_iter().chain(old).flatten());
         change.push(kind);
+
         let data = (key, Some(change.into()));
         context.state.outbox.push(outgoing(self.topic.clone(), None, data, flow.timestamp, flow.headers));
         Ok(())
@@ -309,7 +331,7 @@ impl<K: 'static, V: 'static> Node for ChangeSink<K, V> {
 }
 
 /// Splits an encoded change into its new and old value.
-fn parts(bytes: &Bytes) -> Result<(Option<Bytes>, Option<Bytes>), BoxError> {
+fn split_change(bytes: &Bytes) -> Result<(Option<Bytes>, Option<Bytes>), BoxError> {
     let (kind, _) = bytes.split_last().ok_or("a change without its kind")?;
     let mut data = bytes.slice(..bytes.len() - 1);
     Ok(match kind {
@@ -330,6 +352,7 @@ fn parts(bytes: &Bytes) -> Result<(Option<Bytes>, Option<Bytes>), BoxError> {
     })
 }
 
+/// Reads the changes that [`ChangeSink`] wrote.
 struct ChangeSource<K, V> {
     keys: SerdeRef<K>,
     values: SerdeRef<V>,
@@ -340,7 +363,7 @@ type Change<K, V> = (Option<K>, Option<V>, Option<V>);
 
 impl<K, V> ChangeSource<K, V> {
     fn decode(&self, input: &Input) -> Result<Change<K, V>, BoxError> {
-        let (new, old) = parts(input.value.as_ref().ok_or("a change without a value")?)?;
+        let (new, old) = split_change(input.value.as_ref().ok_or("a change without a value")?)?;
         let value = |bytes: Option<Bytes>| match bytes {
             Some(bytes) => from_bytes(&*self.values, &input.topic, Some(&bytes)),
             None => Ok(None),
@@ -382,10 +405,10 @@ mod tests {
         assert_eq!(change, [0x90, 3]);
         change.extend([7; 200]);
         change.extend(b"old\x02");
-        let (new, old) = parts(&change.into()).unwrap();
+        let (new, old) = split_change(&change.into()).unwrap();
         assert_eq!((new.unwrap().len(), old.unwrap()), (200, Bytes::from("old")));
-        assert!(parts(&Bytes::from_static(b"\x10ab\x02")).is_err());
-        assert!(parts(&Bytes::from_static(b"\xff\x02")).is_err());
-        assert!(parts(&Bytes::new()).is_err());
+        assert!(split_change(&Bytes::from_static(b"\x10ab\x02")).is_err());
+        assert!(split_change(&Bytes::from_static(b"\xff\x02")).is_err());
+        assert!(split_change(&Bytes::new()).is_err());
     }
 }

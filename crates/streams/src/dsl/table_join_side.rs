@@ -49,7 +49,7 @@ pub(super) struct Side<K, T, O, J> {
     /// Whether there is no result without a row of the other table.
     pub(super) needs_other: bool,
     pub(super) sends_old_values: bool,
-    pub(super) knows_versions: bool,
+    pub(super) has_versioned_input: bool,
     pub(super) keys: SerdeRef<K>,
     /// The topic name passed to the key serde. Both sides use the same name, so that equal keys have equal bytes.
     pub(super) key_topic: Arc<str>,
@@ -147,7 +147,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static> Node for Side<K, T, O, J> {
             context.drop_record("it has no key");
             return Ok(());
         };
-        if self.knows_versions && !flow.is_latest {
+        if self.has_versioned_input && !flow.is_latest {
             context.drop_record("it is out of order in a versioned table");
             return Ok(());
         }

@@ -10,7 +10,7 @@ use crate::processor_node::step;
 use crate::serdes::SerdeRef;
 use crate::store::Materialized;
 use crate::store::versioned::Put;
-use crate::topology::Make;
+use crate::topology::NodeFactory;
 
 /// A table's source. Unless its store is named, it is materialized only if a downstream operator needs it.
 pub(crate) struct TableSource<K, V> {
@@ -44,7 +44,7 @@ impl<K: 'static, V: 'static> TableSource<K, V> {
     }
 
     /// Builds the node that writes each record to the table's store, if there is one, and forwards the change.
-    pub(crate) fn make(&self) -> Make {
+    pub(crate) fn make(&self) -> NodeFactory {
         let spec = self.spec.clone();
         let (materialized, old) = (self.materialized.clone(), self.sends_old_values.clone());
         Arc::new(move |setup| {

@@ -12,7 +12,7 @@ use super::table_store::TableSpec;
 use crate::processor_node::step;
 use crate::serdes::{DefaultSerde, SerdeRef};
 use crate::store::versioned::Put;
-use crate::topology::Make;
+use crate::topology::NodeFactory;
 
 /// The join type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,14 +99,14 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             name: this_name.clone(),
             values: self.values.clone(),
             view: left.open,
-            knows_versions: versions[0].clone(),
+            has_versioned_input: versions[0].clone(),
             is_required: kind != Kind::Outer,
         };
         let other_side = Input {
             name: other_name.clone(),
             values: other.values.clone(),
             view: right.open,
-            knows_versions: versions[1].clone(),
+            has_versioned_input: versions[1].clone(),
             is_required: kind == Kind::Inner,
         };
 
@@ -159,7 +159,7 @@ struct Input<K, V> {
     name: String,
     values: SerdeRef<V>,
     view: OpenView<K, V>,
-    knows_versions: Arc<AtomicBool>,
+    has_versioned_input: Arc<AtomicBool>,
     /// Whether a key has no result unless this table has a row for the key.
     is_required: bool,
 }
@@ -178,14 +178,14 @@ fn side<K: 'static, T: 'static, O: 'static, J: 'static>(
     this: Arc<Input<K, T>>,
     other: Arc<Input<K, O>>,
     join: Join<T, O, J>,
-) -> Make {
+) -> NodeFactory {
     Arc::new(move |setup| {
         Ok(Box::new(Side {
             join: join.clone(),
             other: (other.view)(setup)?,
             needs_other: other.is_required,
             sends_old_values: common.sends_old_values.load(Ordering::Relaxed),
-            knows_versions: this.knows_versions.load(Ordering::Relaxed),
+            has_versioned_input: this.has_versioned_input.load(Ordering::Relaxed),
             keys: common.keys.clone(),
             key_topic: setup.changelog(&common.name),
             values: ValueCodec { serde: this.values.clone(), topic: setup.changelog(&this.name) },
@@ -208,7 +208,7 @@ struct Joined<K, L, R, J> {
 
 impl<K: 'static, L: 'static, R: 'static, J: 'static> Joined<K, L, R, J> {
     /// Builds the node that merges both sides.
-    fn make(&self) -> Make {
+    fn make(&self) -> NodeFactory {
         let spec = self.spec.clone();
         Arc::new(move |setup| {
             let store = spec.as_ref().map(|spec| spec.open(setup)).transpose()?;

@@ -16,7 +16,7 @@ use crate::processor_node::{Context, Flow, step};
 use crate::serdes::{DefaultSerde, SerdeRef, TimeWindowed, from_bytes, to_bytes};
 use crate::store::engine::Order;
 use crate::store::{Layout, Materialized, StoreSpec, WindowShape};
-use crate::topology::{Make, Setup};
+use crate::topology::{NodeFactory, Setup};
 use crate::window_definitions::{EmitStrategy, TimeWindows, Window, Windowed};
 
 /// A window definition that [`KGroupedStream::windowed_by`] accepts.
@@ -160,7 +160,7 @@ impl<K: DefaultSerde, A: DefaultSerde> WindowTable<K, A> {
     pub(crate) fn add<V: DefaultSerde>(
         self,
         stream: &KGroupedStream<K, V>,
-        make: Make,
+        make: NodeFactory,
         grace: i64,
         size: i64,
     ) -> KTable<Windowed<K>, A> {
@@ -341,7 +341,7 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
     windows: TimeWindows,
     emit: EmitStrategy,
     fold: Fold<K, V, A>,
-) -> Make {
+) -> NodeFactory {
     let (spec, old) = (table.spec.clone(), table.sends_old_values.clone());
     Arc::new(move |setup| {
         let (store, fold) = (spec.open(setup)?, fold.clone());
