@@ -1,4 +1,4 @@
-//! What Connect adds to the records that it captures. Sinks and SQL read it.
+//! The headers and descriptions that Connect adds to the records that it captures, and that sinks and SQL read.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,8 @@ pub fn has_table_topics<'a>(setting: impl FnOnce(&str) -> Option<&'a str>) -> bo
 /// ```
 pub const SCHEMA_HEADER: &str = "ottla.schema";
 
-/// The settings of the topic that has the schemas. Each start of a writer stores them again, and only closed segments are compacted.
+/// The settings of the topic that has the schemas. Segments are small, because a writer stores its schemas again at
+/// each start, and only closed segments are compacted.
 #[doc(hidden)]
 pub const SCHEMA_TOPIC_CONFIGS: [(&str, &str); 2] =
     [("cleanup.policy", "compact"), ("segment.bytes", "16777216")];
@@ -43,7 +44,7 @@ pub struct SchemaEntry<'a> {
     pub is_text: bool,
     /// The key of the schema in Connect's schema topic.
     pub hash: &'a str,
-    /// The CRC-32C of the bytes that it describes.
+    /// The CRC-32C of the key or value that the entry describes.
     pub checksum: u32,
 }
 
@@ -57,7 +58,7 @@ impl<'a> SchemaEntry<'a> {
         Self { is_text, hash, checksum }
     }
 
-    /// Adds it to a header.
+    /// Appends the entry to a header.
     #[doc(hidden)]
     pub fn append_to(&self, header: &mut String, part: Part) {
         if header.is_empty() {
@@ -66,6 +67,7 @@ impl<'a> SchemaEntry<'a> {
         } else {
             header.push(',');
         }
+
         header.push_str(Self::prefix(part));
         header.push_str(if self.is_text { "t:" } else { "p:" });
         header.push_str(self.hash);
@@ -101,25 +103,26 @@ impl<'a> SchemaEntry<'a> {
 
 /// A database table whose change events are in a compacted topic, as Avro or as JSON with `logical.format=text`.
 ///
-/// Connect's schema topic has it under [`Self::record_key`], before the first record with these columns is sent.
+/// Connect's schema topic has the description under [`Self::record_key`], before the first record with these columns
+/// is sent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TableDescription {
     /// Readers ignore a description unless this is [`Self::FORMAT`].
     pub format: u32,
-    /// The name of its topic.
+    /// The name of the table's topic.
     pub topic: String,
-    /// The id of that topic.
+    /// The id of the table's topic.
     pub topic_id: String,
-    /// Its schema in SQL.
+    /// The name of the SQL schema that contains the table.
     pub schema: String,
-    /// Its name in that schema.
+    /// The table's name within its SQL schema.
     pub name: String,
-    /// The columns of its primary key.
+    /// The columns of the table's primary key.
     pub key: Vec<String>,
     /// The schema of an event's `after`, as `JsonConverter` writes it.
     pub row: serde_json::Value,
-    /// Whether its connector has yet to finish a snapshot, so that rows may be missing.
+    /// Whether the table's connector has yet to finish a snapshot, so that rows may be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_loading: bool,
 }
@@ -127,13 +130,14 @@ pub struct TableDescription {
 impl TableDescription {
     /// The current format.
     pub const FORMAT: u32 = 1;
-    /// How the key of its record begins. The hash of a schema has no colon.
+    /// How the key of a description's record begins. No schema's key begins so, because the hash of a schema has no
+    /// colon.
     pub const KEY_PREFIX: &str = "table:";
-    /// Precedes the topic's id in the key of a record that says that the table's connector was deleted. The value is that connector's
-    /// name. A later description of the topic cancels it.
+    /// Precedes the topic's id in the key of a record that says that the table's connector was deleted. The value is
+    /// that connector's name. A later description of the topic cancels the record.
     pub const END_KEY_PREFIX: &str = "uncaptured:";
 
-    /// Returns the key of its record.
+    /// Returns the key of the description's record in Connect's schema topic.
     pub fn record_key(&self) -> String {
         format!("{}{}", Self::KEY_PREFIX, self.topic_id)
     }

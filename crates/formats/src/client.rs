@@ -62,7 +62,7 @@ pub enum SchemaChoice {
     Id(i32),
 }
 
-/// A blocking client that caches schemas by id. It can be called on any thread, also inside a Tokio runtime.
+/// A blocking client that caches schemas by id. The client can be called on any thread, also inside a Tokio runtime.
 #[derive(Clone)]
 pub struct RegistryClient {
     transport: Transport,
@@ -107,12 +107,14 @@ impl RegistryClient {
             })
             .filter(|(name, _)| name.starts_with("ssl."))
             .collect();
+
         let get = |name: &str| {
             properties
                 .get(&format!("schema.registry.{name}"))
                 .or(properties.get(name))
                 .map_or("", |value| value.trim())
         };
+
         let (has_tls, tls) = (!tls.is_empty(), net::http::Settings::new(tls));
         let client = match get("proxy.host") {
             "" => has_tls
@@ -123,6 +125,7 @@ impl RegistryClient {
                 Some(net::http::proxied_client_for(&tls, &format!("{host}:{}", get("proxy.port")), ("", ""))?)
             }
         };
+
         Ok(Self {
             transport: Transport::new(&get, client)?,
             by_id: Arc::default(),
@@ -150,12 +153,13 @@ impl RegistryClient {
         self.schema_by_id(SchemaId::Number(id))
     }
 
-    /// Returns the schema that a record names. One that is named by its GUID has no id.
+    /// Returns the schema that a record names. A schema that is named by its GUID has no id.
     #[doc(hidden)]
     pub fn schema_by_id(&self, id: SchemaId) -> Result<Arc<RegisteredSchema>> {
         if let Some(known) = self.by_id.lock().get(&id) {
             return Ok(known.clone());
         }
+
         let schema = match id {
             SchemaId::Number(number) => self.load(number, &format!("/schemas/ids/{number}"))?,
             SchemaId::Guid(_) => self.schema_by_guid(&id.to_string())?,
@@ -164,13 +168,13 @@ impl RegistryClient {
         Ok(schema)
     }
 
-    /// Returns the schema with this GUID, without its id. It is not cached.
+    /// Returns the schema with this GUID, without its id. The result is not cached.
     #[doc(hidden)]
     pub fn schema_by_guid(&self, guid: &str) -> Result<Arc<RegisteredSchema>> {
         self.load(RegisteredSchema::NO_ID, &format!("/schemas/guids/{}", encode_segment(guid)))
     }
 
-    /// Returns the id of the schema with this GUID in the default context. It is not cached.
+    /// Returns the id of the schema with this GUID in the default context. The result is not cached.
     #[doc(hidden)]
     pub fn id_of_guid(&self, guid: &str) -> Result<i32> {
         let path = format!("/schemas/guids/{}/ids", encode_segment(guid));
@@ -181,6 +185,7 @@ impl RegistryClient {
         }
     }
 
+    /// Fetches the schema at a path with all its references, and parses it.
     fn load(&self, id: i32, path: &str) -> Result<Arc<RegisteredSchema>> {
         let (definition, mut referenced) = (self.definition(path)?, Vec::new());
         self.fetch_references(&definition, &mut Vec::new(), &mut referenced)?;
@@ -194,10 +199,9 @@ impl RegistryClient {
     /// # Errors
     /// A missing or incompatible schema, or an unavailable registry.
     pub fn resolve(&self, subject: &str, choice: &SchemaChoice) -> Result<Arc<RegisteredSchema>> {
-        let (path, normalize) = (
-            format!("/subjects/{}", encode_segment(subject)),
-            if self.normalize { "?normalize=true" } else { "" },
-        );
+        let path = format!("/subjects/{}", encode_segment(subject));
+        let normalize = if self.normalize { "?normalize=true" } else { "" };
+
         let response = match choice {
             SchemaChoice::Id(id) => return self.schema(*id),
             SchemaChoice::Latest => {
@@ -243,6 +247,8 @@ impl RegistryClient {
         parse(self.transport.request(Method::GET, path, None)?)
     }
 
+    /// Adds the schemas that a definition references to `found`, dependencies first. `seen` holds the names already
+    /// visited.
     fn fetch_references(
         &self,
         definition: &Definition,
@@ -257,6 +263,7 @@ impl RegistryClient {
                 return Err(format!("the schema has more than {REFERENCES_MAX} references").into());
             }
             seen.push(reference.name.clone());
+
             let inner = self.definition(&format!(
                 "/subjects/{}/versions/{}?deleted=true",
                 encode_segment(&reference.subject),

@@ -6,11 +6,11 @@
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-/// The callers are asked once in so many steps. A step is about the work for one byte.
+/// The callers' conditions are polled once in this many steps. A step is about the work for one byte.
 const STEPS_PER_POLL: usize = 1 << 16;
 
 thread_local! {
-    /// One for each call of [`interruptible`] on the stack, the outermost first.
+    /// The `must_end` condition of each call of [`interruptible`] on the stack, the outermost first.
     static CONDITIONS: RefCell<Vec<Box<dyn Fn() -> bool>>> = RefCell::default();
     static STEPS: Cell<usize> = const { Cell::new(0) };
 }
@@ -24,7 +24,7 @@ pub struct Interrupted {
 /// Runs `work` until it returns, or until `must_end` is true at one of its calls of [`spend`].
 ///
 /// # Errors
-/// It was ended.
+/// The work was ended before it had a result.
 pub fn interruptible<T>(
     must_end: impl Fn() -> bool + 'static,
     work: impl FnOnce() -> T,
@@ -35,13 +35,15 @@ pub fn interruptible<T>(
     });
     let outcome = catch_unwind(AssertUnwindSafe(work));
     CONDITIONS.with_borrow_mut(|conditions| conditions.truncate(depth));
+
+    // An interruption for an outer call, or a real panic, continues to unwind.
     outcome.map_err(|payload| match payload.downcast_ref() {
         Some(own @ Interrupted { .. }) if own.depth == depth => Interrupted { depth },
         _ => resume_unwind(payload),
     })
 }
 
-/// Announces work of about so many steps. It does not return if a caller wants the work to end.
+/// Announces work of about this many steps. Unwinds instead of returning if a caller wants the work to end.
 #[inline]
 pub fn spend(steps: usize) {
     STEPS.set(STEPS.get().saturating_add(steps));

@@ -1,7 +1,11 @@
 //! Record formats shared by Connect, Streams, SQL and the console tools: Avro, Protobuf and JSON Schema with a schema registry.
 //!
-//! Applications use [`SchemaSerde`] with a [`RegistryClient`]. The hidden modules are shared with other crates of this workspace
-//! and are not a stable API.
+//! Applications use [`SchemaSerde`] with a [`RegistryClient`]. The hidden modules are shared with other crates of this
+//! workspace and are not a stable API.
+//!
+//! To read the source, begin with `data`, which defines SQL types and values, and `codec`, which maps each format's
+//! schemas to those types and its data to those values. `client` fetches schemas from a registry. `schema_serde`,
+//! `plain` and `text` combine the two for applications, for the console and for Kafka's console tools.
 
 #[doc(hidden)]
 pub mod captured;

@@ -20,7 +20,7 @@ use crate::{RegisteredSchema, Result};
 /// The length of the magic byte and the schema id.
 const PREFIX: usize = 5;
 
-/// A schema, and for Protobuf one of its messages. Its data has neither a schema id nor message indexes.
+/// A schema, and for Protobuf one of its messages. Data of this type has neither a schema id nor message indexes.
 #[derive(Clone)]
 pub struct RecordType {
     schema: Arc<RegisteredSchema>,
@@ -38,11 +38,11 @@ impl RecordType {
         let Schema::Protobuf(file) = &*schema.codec.schema else {
             return Vec::from_iter(name.is_none().then(|| Self { schema: schema.clone(), message: None }));
         };
-        let is_chosen = |one: &MessageDescriptor| match name {
-            Some(name) => one.full_name() == name || one.full_name().ends_with(&format!(".{name}")),
-            None => one.parent_message().is_none(),
+        let is_chosen = |message: &MessageDescriptor| match name {
+            Some(name) => message.full_name() == name || message.full_name().ends_with(&format!(".{name}")),
+            None => message.parent_message().is_none(),
         };
-        let own = file.parent_pool().all_messages().filter(|one| one.parent_file() == *file);
+        let own = file.parent_pool().all_messages().filter(|message| message.parent_file() == *file);
         own.filter(is_chosen).map(|message| Self { schema: schema.clone(), message: Some(message) }).collect()
     }
 
@@ -64,7 +64,7 @@ impl RecordType {
         &self.schema
     }
 
-    /// The full name of its record or message, or the title of a JSON schema.
+    /// Returns the full name of the Avro record or the Protobuf message, or the title of a JSON schema.
     pub fn name(&self) -> Option<String> {
         match &*self.schema.codec.schema {
             Schema::Avro(own, _) => own.name().map(|name| name.fullname(None)),
@@ -73,19 +73,19 @@ impl RecordType {
         }
     }
 
-    /// The message indexes that follow the schema id.
+    /// Returns the message indexes that follow the schema id.
     pub fn indexes(&self) -> Vec<u8> {
         let Some(message) = &self.message else { return Vec::new() };
-        let (places, mut out) = (
-            Vec::from_iter(message.path().iter().skip(1).step_by(2).map(|place| *place as usize)),
+        let (positions, mut out) = (
+            Vec::from_iter(message.path().iter().skip(1).step_by(2).map(|position| *position as usize)),
             Vec::new(),
         );
-        if places == [0] {
+        if positions == [0] {
             return vec![0];
         }
-        put_varlong(&mut out, places.len() as i64);
-        for place in places {
-            put_varlong(&mut out, place as i64);
+        put_varlong(&mut out, positions.len() as i64);
+        for position in positions {
+            put_varlong(&mut out, position as i64);
         }
         out
     }
@@ -99,23 +99,26 @@ impl RecordType {
         print(&self.schema, self.message.as_ref(), data, Instants::WithZone)
     }
 
-    /// Encodes plain JSON, or else the JSON encoding of its format. A value that would be cut or rounded is refused.
+    /// Encodes plain JSON, or else the JSON encoding that the schema's format defines. A value that would be cut or
+    /// rounded is refused.
     pub fn encode(&self, text: &str) -> Result<Bytes> {
         let raw =
             serde_json::from_str::<&RawValue>(text).map_err(|error| format!("invalid JSON: {error}"))?.get();
         let (codec, own_encoding) = (&self.schema.codec, || crate::text::encode(&self.schema, text));
+
         if let Some(message) = &self.message {
             let encoded = protobuf_plain::encode(raw, message, 0).or_else(|error| {
                 let parsed = DynamicMessage::deserialize(
                     message.clone(),
                     &mut serde_json::Deserializer::from_str(raw),
                 );
-                // That parser does not check required fields.
+                // Protobuf's own JSON parser does not check required fields, which only proto2 has.
                 let has_required = message.parent_file().syntax() == prost_reflect::Syntax::Proto2;
                 parsed.ok().filter(|_| !has_required).map(|parsed| parsed.encode_to_vec()).ok_or(error)
             });
             return Ok(encoded?.into());
         }
+
         let Schema::Avro(schema, _) = &*codec.schema else {
             return self.encode_json(text);
         };
@@ -125,7 +128,9 @@ impl RecordType {
             avro::write(&mut out, &value, schema, &codec.names)?;
             avro::remove_length(out.into(), schema)
         };
-        // In Avro's own encoding any text is a valid decimal, so only the wrapper of a union is evidence of it.
+
+        // The text may also be in Avro's own JSON encoding. There any text is a valid decimal, so only the wrapper of
+        // a union is evidence of that encoding.
         let objects = |json: &str| serde_json::from_str(json).map_or(0, |json| count_objects(&json));
         let has_wrapper = |record: &Bytes| {
             self.print(record.slice(PREFIX..)).is_ok_and(|plain| objects(raw) > objects(&plain))
@@ -168,7 +173,7 @@ impl RecordType {
         precision(&record.fields.iter().find(|own| own.name.eq_ignore_ascii_case(field))?.schema)
     }
 
-    /// Its top-level fields.
+    /// Returns the type's top-level fields.
     pub fn fields(&self) -> Vec<Field> {
         if let Ok(SqlType::Struct(fields)) = self.schema.codec.kind(self.message.as_ref()) {
             fields.to_vec()
@@ -223,12 +228,13 @@ pub(crate) fn print(
     if let Some(message) = message {
         let decoded =
             DynamicMessage::decode(message.clone(), data.clone()).map_err(|error| error.to_string())?;
-        // Almost any message can be read as any other, but for its unknown fields.
+        // Almost any message can be decoded as any other. Only its unknown fields show that the type is wrong.
         if decoded.fields().next().is_none() && decoded.unknown_fields().next().is_some() {
             return Err(format!("it has none of the fields of {}", message.full_name()).into());
         }
         return Ok(protobuf_json::plain(&decoded, &data, instants)?);
     }
+
     let Schema::Avro(own, _) = &*codec.schema else { return crate::text::decode(schema, data) };
     let (mut data, mut text) = (avro::add_length(data, own), String::new());
     avro_plain::print(&mut text, &avro::read(&mut data, own, &codec.names)?, own, &codec.names, instants)?;

@@ -28,7 +28,8 @@ pub type Groups = Vec<Option<Range<usize>>>;
 #[derive(Clone, Debug)]
 pub struct Regex {
     plain: fancy_regex::Regex,
-    /// For text that ends in a line terminator, before which Java's `$` also matches. This needs look-ahead, which is slower.
+    /// The pattern for text that ends in a line terminator, before which Java's `$` also matches. That needs
+    /// look-ahead, which is slower.
     terminated: Option<fancy_regex::Regex>,
 }
 
@@ -80,6 +81,8 @@ impl Regex {
                 let groups: Groups =
                     (0..found.len()).map(|index| found.get(index).map(|group| group.range())).collect();
                 let whole = groups[0].clone().unwrap_or_default();
+
+                // After an empty match, the next search starts one character later.
                 next = if whole.is_empty() {
                     text[whole.end..].chars().next().map(|skipped| whole.end + skipped.len_utf8())
                 } else {
@@ -114,6 +117,7 @@ impl Regex {
             let whole = groups[0].clone().unwrap_or_default();
             output.push_str(text.get(copied..whole.start).unwrap_or_default());
             copied = whole.end;
+
             let mut rest = replacement.chars().peekable();
             while let Some(next) = rest.next() {
                 match next {
@@ -122,12 +126,8 @@ impl Regex {
                     }
                     '$' => {
                         let group = self.group_reference(&mut rest).and_then(|index| groups.get(index));
-                        output.push_str(
-                            &text[group
-                                .ok_or_else(|| error("Illegal group reference"))?
-                                .clone()
-                                .unwrap_or_default()],
-                        );
+                        let range = group.ok_or_else(|| error("Illegal group reference"))?;
+                        output.push_str(&text[range.clone().unwrap_or_default()]);
                     }
                     literal => output.push(literal),
                 }

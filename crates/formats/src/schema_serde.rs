@@ -30,7 +30,7 @@ pub struct SchemaSerde {
 }
 
 impl SchemaSerde {
-    /// A serde for the subjects `TOPIC-value`. It reads any schema, and writes the chosen one.
+    /// A serde for the subjects `TOPIC-value`. The serde reads any schema, and writes the chosen one.
     pub fn values(client: RegistryClient, choice: SchemaChoice) -> Self {
         Self { client, choice, part: Part::Value, by_topic: Mutex::default() }
     }
@@ -80,7 +80,7 @@ impl SchemaSerde {
         Ok(serde_json::from_str(&self.decode_json(bytes, header)?).map_err(|error| error.to_string())?)
     }
 
-    /// Serializes a value that is given as JSON text. Its numbers keep all their digits.
+    /// Serializes a value that is given as JSON text. Numbers keep all their digits.
     ///
     /// # Errors
     /// Those of [`Self::encode`].
@@ -89,11 +89,13 @@ impl SchemaSerde {
         if schema.definition.kind == Kind::Json {
             return crate::text::encode(&schema, text);
         }
+
         serde_json::from_str::<&RawValue>(text).map_err(|error| format!("invalid JSON: {error}"))?;
         let plain = check_lossless(text.trim(), &kind)
             .and_then(|()| schema.codec.write_record(schema.id, &json::read_value(text, &kind)?, &kind));
         match plain {
-            // Protobuf's own JSON has all unsigned numbers, nanoseconds and names in camel case.
+            // The text may be Protobuf's own JSON, which can express all unsigned numbers and nanoseconds, and has
+            // names in camel case.
             Err(error) if schema.definition.kind == Kind::Protobuf => {
                 crate::text::encode(&schema, text).map_err(|_| error.into())
             }
@@ -101,6 +103,7 @@ impl SchemaSerde {
         }
     }
 
+    /// Returns the schema that a topic is written with, and the schema's type. Both are cached per topic.
     fn writer(&self, topic: &str) -> Result<(Arc<RegisteredSchema>, SqlType)> {
         let mut by_topic = self.by_topic.lock();
         if !by_topic.contains_key(topic) {
@@ -115,6 +118,7 @@ impl SchemaSerde {
         if schema.definition.kind == Kind::Json {
             return crate::text::decode(&schema, payload);
         }
+
         let ((value, kind), mut text) = (schema.codec.read_record(payload)?, String::new());
         crate::codec::adapt::check_finite(&kind)?;
         json::write_value(&mut text, &value, &kind, false);

@@ -11,7 +11,7 @@ use crate::codec::wire_format::prefix;
 use crate::codec::{avro, avro_json, protobuf};
 use crate::{RegisteredSchema, Result};
 
-/// Returns a whole record.
+/// Encodes JSON text as a whole record, with its schema id.
 pub fn encode(schema: &RegisteredSchema, text: &str) -> Result<Bytes> {
     let (mut out, codec) = (prefix(schema.id), &schema.codec);
     let parsed: Json = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;

@@ -24,7 +24,8 @@ impl Portable {
         Ok(Self { definition: schema.definition.clone(), referenced })
     }
 
-    /// Registers what the registry lacks. Returns the schema's id, and its GUID if the registry has those.
+    /// Registers the schemas that the registry lacks. Returns the schema's id, and its GUID if the registry supports
+    /// GUIDs.
     pub fn register(&self, subject: &str, registry: &RegistryClient) -> Result<(i32, Option<String>)> {
         let mut renumbered = Vec::new();
         for (reference, definition) in &self.referenced {
@@ -36,6 +37,8 @@ impl Portable {
     }
 }
 
+/// Returns the subject's version with this schema, and registers the schema if necessary. `renumbered` holds the
+/// references with their versions in this registry.
 fn find_or_register(
     registry: &RegistryClient,
     subject: &str,
@@ -48,6 +51,7 @@ fn find_or_register(
         *reference =
             new.ok_or_else(|| format!("the referenced schema {} is missing", reference.name))?.clone();
     }
+
     let post = |rest: &str| {
         registry.transport.request(
             Method::POST,

@@ -13,7 +13,8 @@ use crate::{Error, Result};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_MAX: usize = 64 << 20;
 
-/// Serdes are synchronous and may block their caller's only runtime thread, so requests run here.
+/// The runtime and the HTTP client of all requests. Serdes are synchronous and may block their caller's only runtime
+/// thread, so requests cannot run on the caller's runtime.
 static BACKGROUND: LazyLock<std::io::Result<(Runtime, Client)>> = LazyLock::new(|| {
     let runtime = Builder::new_multi_thread()
         .worker_threads(1)
@@ -31,7 +32,7 @@ pub(super) struct Transport {
     /// Present if the registry has TLS or proxy settings of its own.
     client: Option<Client>,
     pub(super) retry_for: Duration,
-    /// Whether that time also applies to a status such as 401, which a restart of the registry does not explain.
+    /// Whether `retry_for` also applies to a status such as 401, which a restart of the registry does not explain.
     pub(super) retries_refusals: bool,
 }
 
@@ -50,11 +51,13 @@ impl Transport {
             .collect();
         let urls = urls
             .ok_or_else(|| "schema.registry.url must list URLs such as http://localhost:8081".to_owned())?;
+
         for name in ["basic.auth.credentials.source", "bearer.auth.credentials.source"] {
             if !["", "URL", "USER_INFO", "STATIC_TOKEN"].contains(&setting(name)) {
                 return Err(format!("{name}={} is not supported", setting(name)).into());
             }
         }
+
         let authorization = match (setting("basic.auth.user.info"), setting("bearer.auth.token")) {
             ("", "") => None,
             ("", token) => Some(format!("Bearer {token}")),
@@ -63,6 +66,8 @@ impl Transport {
         Ok(Self { urls, authorization, client, retry_for: Duration::from_secs(5), retries_refusals: true })
     }
 
+    /// Sends a request and blocks for the response. While the registry is unavailable, every URL is tried, and the
+    /// request is retried for `retry_for`.
     pub(super) fn request(&self, method: Method, path: &str, body: Option<Json>) -> Result<Json> {
         let retry = || {
             let (started, mut attempts) = (Instant::now(), 0_usize);
@@ -83,12 +88,14 @@ impl Transport {
                 }
             }
         };
+
         match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
             Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(retry),
             _ => retry(),
         }
     }
 
+    /// Sends a request to one URL, on the background runtime.
     fn attempt(&self, url: &Url, method: Method, path: &str, body: Option<&Json>) -> Result<Response> {
         let (runtime, client) = BACKGROUND.as_ref().map_err(|error| unavailable(url, error))?;
         let client = self.client.as_ref().unwrap_or(client);
@@ -102,6 +109,7 @@ impl Transport {
                 .header("content-type", "application/vnd.schemaregistry.v1+json")
                 .body(body.to_string());
         }
+
         let exchange = async {
             let response = request.send().await.map_err(http::describe)?;
             let status = response.status();
@@ -118,6 +126,7 @@ fn unavailable(url: &Url, why: impl std::fmt::Display) -> Error {
     Error::Unavailable(format!("{}: {why}", url.origin().ascii_serialization()))
 }
 
+/// Converts a response to its JSON body, or to the error that its status stands for.
 fn interpret(url: &Url, path: &str, Response { code, status, body }: Response) -> Result<Json> {
     let body: Json = serde_json::from_slice(&body)
         .map_err(|_| unavailable(url, format_args!("{status}, and the response is not JSON")))?;

@@ -24,7 +24,7 @@ pub(super) fn to_float(number: f64) -> Result<f32, CodecError> {
         .ok_or_else(|| CodecError::new(format!("{number:e} is out of range for float")))
 }
 
-/// The type without its recursive fields.
+/// Returns the type without the fields that SQL cannot express, such as recursive ones, or `None` if nothing is left.
 pub fn expressible(kind: &SqlType) -> Option<SqlType> {
     Some(match kind {
         SqlType::Named(_) => units_per_milli(kind).map(|_| SqlType::Bigint)?,
@@ -48,10 +48,10 @@ pub fn expressible(kind: &SqlType) -> Option<SqlType> {
 pub fn fits(ours: &SqlType, theirs: &SqlType) -> bool {
     use SqlType::{Array, Bigint, Date, Decimal, Double, Integer, Map, Struct, Time, Timestamp};
     match (ours, theirs) {
-        (Struct(ours), Struct(theirs)) => ours.iter().all(|one| {
+        (Struct(ours), Struct(theirs)) => ours.iter().all(|field| {
             theirs
                 .iter()
-                .any(|other| one.name.eq_ignore_ascii_case(&other.name) && fits(&one.kind, &other.kind))
+                .any(|other| field.name.eq_ignore_ascii_case(&other.name) && fits(&field.kind, &other.kind))
         }),
         (Array(ours), Array(theirs)) | (Map(_, ours), Map(_, theirs)) => fits(ours, theirs),
         (Decimal { scale: ours, .. }, Decimal { scale: theirs, .. }) => ours <= theirs,
@@ -68,6 +68,8 @@ pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, Codec
     if from == to || value.is_null() {
         return Ok(value.clone());
     }
+
+    // A time in microseconds or nanoseconds is converted to or from milliseconds.
     if let (Some(units), Value::Bigint(time)) = (units_per_milli(from), value) {
         Loss::Fraction.note_if(matches!(to, SqlType::Timestamp | SqlType::Time) && time % units != 0);
         return match to {
@@ -86,13 +88,14 @@ pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, Codec
             _ => adapt(value, from, &SqlType::Bigint),
         };
     }
+
     match (value, from, to) {
         (Value::Struct(values), SqlType::Struct(own), SqlType::Struct(wanted)) => {
             let field = |wanted: &Field| {
                 let exact = own.iter().position(|own| own.name == wanted.name);
                 let found =
                     exact.or_else(|| own.iter().position(|own| own.name.eq_ignore_ascii_case(&wanted.name)));
-                found.map_or(Ok(Value::Null), |place| adapt(&values[place], &own[place].kind, &wanted.kind))
+                found.map_or(Ok(Value::Null), |index| adapt(&values[index], &own[index].kind, &wanted.kind))
             };
             wanted.iter().map(field).collect::<Result<Vec<_>, _>>().map(|all| Value::Struct(all.into()))
         }
@@ -126,19 +129,19 @@ pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, Codec
     }
 }
 
-/// `ours` with the field names of `theirs`.
+/// Returns the type `ours` with its field names spelled as in `theirs`.
 pub fn spelled_as(ours: &SqlType, theirs: &SqlType) -> SqlType {
     match (ours, theirs) {
         _ if ours == theirs => ours.clone(),
         (SqlType::Struct(ours), SqlType::Struct(theirs)) => SqlType::Struct(
             ours.iter()
-                .map(|one| {
+                .map(|field| {
                     let other = theirs
                         .iter()
-                        .filter(|other| other.name.eq_ignore_ascii_case(&one.name))
-                        .max_by_key(|other| other.name == one.name)
-                        .unwrap_or(one);
-                    Field { name: other.name.clone(), kind: spelled_as(&one.kind, &other.kind) }
+                        .filter(|other| other.name.eq_ignore_ascii_case(&field.name))
+                        .max_by_key(|other| other.name == field.name)
+                        .unwrap_or(field);
+                    Field { name: other.name.clone(), kind: spelled_as(&field.kind, &other.kind) }
                 })
                 .collect(),
         ),

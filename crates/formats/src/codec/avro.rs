@@ -20,6 +20,7 @@ use crate::data::value::Value;
 /// The named types of a schema, by full name.
 pub type Names = HashMap<Name, Schema>;
 
+/// Collects the named types that a schema defines.
 pub fn names(schema: &Schema) -> Names {
     fn collect(schema: &Schema, names: &mut Names) {
         if let Some(name) = schema.name().filter(|_| !matches!(schema, Schema::Ref { .. })) {
@@ -29,7 +30,7 @@ pub fn names(schema: &Schema) -> Names {
             Schema::Record(record) => record.fields.iter().for_each(|field| collect(&field.schema, names)),
             Schema::Array(array) => collect(&array.items, names),
             Schema::Map(map) => collect(&map.types, names),
-            Schema::Union(union) => union.variants().iter().for_each(|one| collect(one, names)),
+            Schema::Union(union) => union.variants().iter().for_each(|variant| collect(variant, names)),
             _ => {}
         }
     }
@@ -38,6 +39,7 @@ pub fn names(schema: &Schema) -> Names {
     all
 }
 
+/// Returns the schema that a reference names. Any other schema is returned unchanged.
 pub(super) fn target<'a>(schema: &'a Schema, names: &'a Names) -> Result<&'a Schema, SchemaError> {
     match schema {
         Schema::Ref { name } => {
@@ -47,7 +49,8 @@ pub(super) fn target<'a>(schema: &'a Schema, names: &'a Names) -> Result<&'a Sch
     }
 }
 
-/// A map with non-string keys is an array of key-value records.
+/// Returns the key and value schemas if `schema` is a map entry. A map with non-string keys is an array of such
+/// key-value records.
 pub(super) fn entry<'a>(schema: &'a Schema, names: &'a Names) -> Option<(&'a Schema, &'a Schema)> {
     let Schema::Record(record) = target(schema, names).ok()? else { return None };
     let is_entry = record.name.name().ends_with("MapEntry");
@@ -61,7 +64,7 @@ pub(super) fn entry<'a>(schema: &'a Schema, names: &'a Names) -> Option<(&'a Sch
 
 /// Returns a union's non-null branches. Several branches map to a struct with one field each.
 pub(super) fn branches(union: &apache_avro::schema::UnionSchema) -> impl Iterator<Item = &Schema> {
-    union.variants().iter().filter(|one| !matches!(one, Schema::Null))
+    union.variants().iter().filter(|variant| !matches!(variant, Schema::Null))
 }
 
 pub(super) fn branch_name(schema: &Schema) -> String {
@@ -71,11 +74,12 @@ pub(super) fn branch_name(schema: &Schema) -> String {
     )
 }
 
+/// Returns the SQL type of a schema.
 pub fn infer(schema: &Schema, names: &Names) -> Result<SqlType, SchemaError> {
     expand(schema, names, &mut Expansion::default())
 }
 
-/// Like [`infer`], for `adapt`, which converts the units of times.
+/// Like [`infer`], but times finer than milliseconds keep their unit in the type, so that `adapt` can convert them.
 pub(super) fn infer_with_units(schema: &Schema, names: &Names) -> Result<SqlType, SchemaError> {
     let mut expansion = Expansion::default();
     expansion.keeps_units = true;
@@ -94,6 +98,7 @@ fn expand(schema: &Schema, names: &Names, expansion: &mut Expansion) -> Result<S
         }
         _ => {}
     }
+
     let schema = target(schema, names)?;
     expansion.enter(schema.name().map(|name| name.fullname(None)), |expansion| {
         sql_type(schema, names, &mut |inner| expand(inner, names, expansion))
@@ -129,7 +134,7 @@ fn sql_type(
         },
         Schema::Map(map) => SqlType::map(SqlType::String, infer(&map.types)?),
         Schema::Union(union) => {
-            let branch = |one| Ok(Field { name: branch_name(one), kind: infer(one)? });
+            let branch = |variant| Ok(Field { name: branch_name(variant), kind: infer(variant)? });
             let mut fields = branches(union).map(branch).collect::<Result<Vec<_>, SchemaError>>()?;
             if fields.len() == 1 { fields.remove(0).kind } else { SqlType::Struct(fields.into()) }
         }
@@ -166,7 +171,8 @@ fn take_bytes(bytes: &mut Bytes) -> Result<Bytes, CodecError> {
     Ok(bytes.split_to(length))
 }
 
-/// Whether Confluent's serializers write a value of this schema without its length. They do so if the whole value is `bytes`.
+/// Whether Confluent's serializers write a value of this schema without its length, as they do if the whole value is
+/// `bytes`.
 pub fn is_unframed(schema: &Schema) -> bool {
     use apache_avro::schema::InnerDecimalSchema;
     matches!(schema, Schema::Bytes)
@@ -203,7 +209,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 /// Decodes the blocks of an array or map.
 fn take_blocks<T>(
     bytes: &mut Bytes,
-    one: impl Fn(&mut Bytes) -> Result<T, CodecError>,
+    read_item: impl Fn(&mut Bytes) -> Result<T, CodecError>,
 ) -> Result<Vec<T>, CodecError> {
     let mut all = Vec::new();
     loop {
@@ -211,17 +217,20 @@ fn take_blocks<T>(
         if count == 0 {
             return Ok(all);
         }
+
+        // A negative count is followed by the block's size in bytes.
         if count < 0 {
             take_long(bytes)?;
         }
         for _ in 0..count.unsigned_abs() {
-            all.push(one(bytes)?);
+            all.push(read_item(bytes)?);
         }
     }
 }
 
 const DEPTH_MAX: usize = 200;
 
+/// Decodes one value, which has the type that [`infer`] returns.
 pub fn read(bytes: &mut Bytes, schema: &Schema, names: &Names) -> Result<Value, CodecError> {
     // Nulls and empty records take no bytes, so the input's length alone does not bound the work.
     let budget = std::cell::Cell::new(100_000 + 16 * bytes.len());
@@ -235,13 +244,15 @@ fn read_nested(
     depth: usize,
     budget: &std::cell::Cell<usize>,
 ) -> Result<Value, CodecError> {
-    let left = budget.get().checked_sub(1).filter(|_| depth < DEPTH_MAX);
-    budget.set(left.ok_or("the record is nested too deeply or has too many values for its size")?);
+    let remaining = budget.get().checked_sub(1).filter(|_| depth < DEPTH_MAX);
+    budget.set(remaining.ok_or("the record is nested too deeply or has too many values for its size")?);
+
     let read = |bytes: &mut Bytes, schema: &Schema, names: &Names| {
         read_nested(bytes, schema, names, depth + 1, budget)
     };
     let text = |error: std::str::Utf8Error| error.to_string();
     let short = |error: bytes::TryGetError| error.to_string();
+
     Ok(match target(schema, names)? {
         Schema::Null => Value::Null,
         Schema::Boolean => Value::Boolean(bytes.try_get_u8().map_err(short)? != 0),
@@ -260,7 +271,7 @@ fn read_nested(
             Value::text(std::str::from_utf8(&take_bytes(bytes)?).map_err(text)?)
         }
         Schema::Enum(symbols) => {
-            let symbol = usize::try_from(take_long(bytes)?).ok().and_then(|place| symbols.symbols.get(place));
+            let symbol = usize::try_from(take_long(bytes)?).ok().and_then(|index| symbols.symbols.get(index));
             Value::text(symbol.ok_or("an unknown symbol of an enum")?)
         }
         Schema::Decimal(decimal) => {
@@ -293,20 +304,25 @@ fn read_nested(
             Value::Map(take_blocks(bytes, entry)?.into())
         }
         Schema::Union(union) => {
-            let place = usize::try_from(take_long(bytes)?).ok();
-            let one =
-                place.and_then(|place| union.variants().get(place)).ok_or("an unknown branch of a union")?;
-            let mut value = read(bytes, one, names)?;
+            let index = usize::try_from(take_long(bytes)?).ok();
+            let written_branch =
+                index.and_then(|index| union.variants().get(index)).ok_or("an unknown branch of a union")?;
+            let mut value = read(bytes, written_branch, names)?;
             if value.is_null() || branches(union).count() == 1 {
                 return Ok(value);
             }
+
+            // A union of several types is a struct with one field per branch, of which only the written one is not
+            // null.
             Value::Struct(
                 branches(union)
-                    .map(
-                        |branch| {
-                            if std::ptr::eq(branch, one) { std::mem::take(&mut value) } else { Value::Null }
-                        },
-                    )
+                    .map(|branch| {
+                        if std::ptr::eq(branch, written_branch) {
+                            std::mem::take(&mut value)
+                        } else {
+                            Value::Null
+                        }
+                    })
                     .collect(),
             )
         }
@@ -323,7 +339,8 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
     match (target(schema, names)?, value) {
         (Schema::Null, Value::Null) => {}
         (Schema::Union(union), Value::Struct(values)) if branches(union).count() > 1 => {
-            let indexed = union.variants().iter().enumerate().filter(|(_, one)| !matches!(one, Schema::Null));
+            let indexed =
+                union.variants().iter().enumerate().filter(|(_, variant)| !matches!(variant, Schema::Null));
             let set: Vec<_> = indexed.zip(values.iter()).filter(|(_, value)| !value.is_null()).collect();
             let [((index, branch), value)] = set[..] else {
                 return Err(CodecError::new("a union needs exactly one field that is not null"));
@@ -332,10 +349,10 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
             write(out, value, branch, names)?;
         }
         (Schema::Union(union), value) => {
-            let fits = |one: &Schema| matches!(one, Schema::Null) == value.is_null();
-            let place = union.variants().iter().position(fits).ok_or("a null where none is allowed")?;
-            put_varlong(out, place as i64);
-            write(out, value, &union.variants()[place], names)?;
+            let fits = |variant: &Schema| matches!(variant, Schema::Null) == value.is_null();
+            let index = union.variants().iter().position(fits).ok_or("a null where none is allowed")?;
+            put_varlong(out, index as i64);
+            write(out, value, &union.variants()[index], names)?;
         }
         (_, Value::Null) => return Err(CodecError::new("a null where none is allowed")),
         (Schema::Boolean, Value::Boolean(truth)) => out.push(u8::from(*truth)),
@@ -345,8 +362,8 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
         (Schema::Fixed(fixed), Value::Bytes(bytes)) if bytes.len() == fixed.size => out.put_slice(bytes),
         (Schema::String | Schema::Uuid(_), Value::String(text)) => put_bytes(out, text.as_bytes()),
         (Schema::Enum(symbols), Value::String(text)) => {
-            let place = symbols.symbols.iter().position(|symbol| **symbol == **text);
-            put_varlong(out, place.ok_or_else(|| format!("{text} is no symbol of the enum"))? as i64);
+            let index = symbols.symbols.iter().position(|symbol| **symbol == **text);
+            put_varlong(out, index.ok_or_else(|| format!("{text} is no symbol of the enum"))? as i64);
         }
         (Schema::Decimal(decimal), Value::Decimal(number)) => {
             let fitted = number.fitted(decimal.precision.get() as u32, decimal.scale as u32);
@@ -417,6 +434,7 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
 pub fn define(kind: &SqlType, name: Option<&str>) -> Result<String, SchemaError> {
     let full = name.unwrap_or("io.confluent.ksql.avro_schemas.KsqlDataSourceSchema");
     let (namespace, name) = full.rsplit_once('.').unwrap_or(("", full));
+
     let mut schema = plain(kind, name)?;
     if let (Json::Object(fields), false) = (&mut schema, namespace.is_empty())
         && fields.contains_key("fields")
@@ -430,6 +448,8 @@ fn nullable(kind: &SqlType, name: &str) -> Result<Json, SchemaError> {
     Ok(json!(["null", plain(kind, name)?]))
 }
 
+/// Returns the Avro schema of a type that is not nullable. `name` names a record, and begins the names of nested
+/// records.
 fn plain(kind: &SqlType, name: &str) -> Result<Json, SchemaError> {
     Ok(match kind {
         SqlType::Boolean => "boolean".into(),

@@ -11,7 +11,7 @@ use crate::data::decimal::Decimal;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 
-/// A named type's full name, or the underlying type.
+/// Returns the label of a union's branch: a named type's full name, or else the underlying type.
 pub(super) fn label(schema: &Schema) -> String {
     schema.name().map_or_else(
         || {
@@ -22,6 +22,7 @@ pub(super) fn label(schema: &Schema) -> String {
     )
 }
 
+/// Converts a value to Avro's JSON encoding.
 pub(crate) fn print(value: &Value, schema: &Schema, names: &Names) -> Result<Json, CodecError> {
     let latin1 = |bytes: &[u8]| Json::String(bytes.iter().copied().map(char::from).collect());
     match (target(schema, names)?, value) {
@@ -63,6 +64,7 @@ pub(crate) fn print(value: &Value, schema: &Schema, names: &Names) -> Result<Jso
     }
 }
 
+/// Converts Avro's JSON encoding to a value.
 pub(crate) fn parse(json: &Json, schema: &Schema, names: &Names) -> Result<Value, CodecError> {
     let mismatch = || CodecError::new(format!("{json} is not a valid {}", label(schema)));
     Ok(match (target(schema, names)?, json) {
@@ -85,6 +87,7 @@ pub(crate) fn parse(json: &Json, schema: &Schema, names: &Names) -> Result<Value
             {
                 return Err(CodecError::new(format!("the schema has no field {name}")));
             }
+
             let values = record.fields.iter().map(|field| {
                 given
                     .get(&field.name)

@@ -18,7 +18,7 @@ const DAY_MILLIS: i64 = 86_400_000;
 /// The milliseconds of the years 1 to 9999. Other times are printed as numbers.
 const PRINTABLE: std::ops::Range<i64> = -62_135_596_800_000..253_402_300_800_000;
 
-/// The digits that a time has below its milliseconds.
+/// Returns how many decimal digits a time of this type has below its milliseconds, if it has any.
 fn finer_digits(schema: &Schema) -> Option<u32> {
     match schema {
         Schema::TimeMicros | Schema::TimestampMicros | Schema::LocalTimestampMicros => Some(3),
@@ -27,7 +27,7 @@ fn finer_digits(schema: &Schema) -> Option<u32> {
     }
 }
 
-/// A union of several types is an object with a member for each.
+/// Returns the member name of each branch. A union of several types is written as an object with a member per branch.
 fn labels(union: &UnionSchema) -> Vec<String> {
     let short: Vec<_> = branches(union).map(branch_name).collect();
     let label = |(branch, own): (&Schema, &String)| match branch.name() {
@@ -50,6 +50,7 @@ fn entry_types<'a>(schema: &'a Schema, names: &'a Names) -> Option<(&'a Schema, 
     }
 }
 
+/// Appends a value to `out` as plain JSON.
 pub(crate) fn print(
     out: &mut String,
     value: &Value,
@@ -62,6 +63,7 @@ pub(crate) fn print(
         out.push(':');
         print(out, value, schema, names, instants)
     };
+
     match (target(schema, names)?, value) {
         (_, Value::Null) => out.push_str("null"),
         (Schema::Union(union), _) if let Some(branch) = only_branch(union) => {
@@ -119,6 +121,7 @@ fn show_instant(value: &Value, schema: &Schema) -> Option<String> {
     }
 }
 
+/// Formats a time in microseconds or nanoseconds. Returns `None` for other types, and for a time that is out of range.
 fn show_time(time: i64, schema: &Schema) -> Option<String> {
     let digits = finer_digits(schema)?;
     let (millis, rest) = (time.div_euclid(10_i64.pow(digits)), time.rem_euclid(10_i64.pow(digits)));
@@ -129,6 +132,7 @@ fn show_time(time: i64, schema: &Schema) -> Option<String> {
     }
 }
 
+/// Parses a number or an ISO 8601 text as a time with `digits` decimal digits below its milliseconds.
 fn parse_time(text: &str, schema: &Schema, digits: u32) -> Result<i64, CodecError> {
     text.parse().or_else(|_| {
         let millis =
@@ -157,6 +161,7 @@ fn unwrap_union<'a>(raw: &'a str, union: &UnionSchema) -> Option<(usize, &'a str
     Some((branches(union).position(|branch| super::avro_json::label(branch) == name)?, value.get()))
 }
 
+/// Parses the plain JSON text `raw` as a value of this schema.
 pub(crate) fn parse(
     raw: &str,
     schema: &Schema,
@@ -167,6 +172,7 @@ pub(crate) fn parse(
     if depth == DEPTH_MAX {
         return Err(CodecError::new("the value is nested too deeply"));
     }
+
     let inner = |raw: &str, schema: &Schema| parse(raw, schema, names, unions, depth + 1);
     Ok(match target(schema, names)? {
         Schema::Null | Schema::Union(_) if raw == "null" => Value::Null,
@@ -181,7 +187,7 @@ pub(crate) fn parse(
         {
             let values = branches(union)
                 .enumerate()
-                .map(|(place, branch)| if place == chosen { inner(raw, branch) } else { Ok(Value::Null) });
+                .map(|(index, branch)| if index == chosen { inner(raw, branch) } else { Ok(Value::Null) });
             let mut values = values.collect::<Result<Vec<_>, _>>()?;
             if values.len() == 1 { values.remove(0) } else { Value::Struct(values.into()) }
         }
@@ -222,12 +228,13 @@ pub(crate) fn parse(
     })
 }
 
-/// The value of a field that is left out. The default of a union has the type of its first branch.
+/// Returns the value of a field that is left out. The default of a union has the type of its first branch.
 fn default(field: &RecordField, names: &Names, depth: usize) -> Result<Value, CodecError> {
     if field.default.is_none() && !matches!(field.schema, Schema::Null | Schema::Union(_)) {
         return Err(CodecError::new("it is missing"));
     }
     let Some(json) = field.default.as_ref().filter(|json| !json.is_null()) else { return Ok(Value::Null) };
+
     let read = |schema| {
         super::avro_json::parse(json, schema, names)
             .or_else(|_| parse(&json.to_string(), schema, names, Unions::Plain, depth))
@@ -237,14 +244,14 @@ fn default(field: &RecordField, names: &Names, depth: usize) -> Result<Value, Co
         Schema::Union(union) => {
             let values = branches(union)
                 .enumerate()
-                .map(|(place, branch)| if place == 0 { read(branch) } else { Ok(Value::Null) });
+                .map(|(index, branch)| if index == 0 { read(branch) } else { Ok(Value::Null) });
             values.collect::<Result<_, _>>().map(Value::Struct)
         }
         schema => read(schema),
     }
 }
 
-/// Returns a value to start editing from. `budget` limits its records.
+/// Returns an example value to start editing from. `budget` limits the number of records in the example.
 pub(crate) fn example(schema: &Schema, names: &Names, budget: &mut usize) -> Json {
     match target(schema, names).unwrap_or(&Schema::Null) {
         Schema::Record(record) if *budget > 0 => {

@@ -64,19 +64,21 @@ pub fn members(text: &str) -> Result<Vec<(Cow<'_, str>, &RawValue)>, CodecError>
     object(text).map(|Object(members)| members)
 }
 
-/// Matches names exactly first, then case-insensitively unless another column has the exact name.
+/// Parses a JSON object as the values of these columns. A member matches a column exactly, or else case-insensitively
+/// unless another column has the member's exact name.
 pub fn read_fields(text: &str, columns: &[Field]) -> Result<Vec<Value>, CodecError> {
     let Object(fields) = object(text)?;
     let mut values = vec![Value::Null; columns.len()];
-    let has_twin = |name: &str| columns.iter().any(|column| column.name == name);
-    for (place, column) in columns.iter().enumerate() {
+    let has_exact_column = |name: &str| columns.iter().any(|column| column.name == name);
+
+    for (index, column) in columns.iter().enumerate() {
         let exact = fields.iter().rfind(|(name, _)| *name == column.name);
         let found = exact.or_else(|| {
-            fields.iter().rfind(|(name, _)| is_spelling_of(name, &column.name) && !has_twin(name))
+            fields.iter().rfind(|(name, _)| is_spelling_of(name, &column.name) && !has_exact_column(name))
         });
         if let Some((_, raw)) = found {
             let wrong = |error| CodecError::new(format!("the field {}: {error}", column.name));
-            values[place] = read_value(raw.get(), &column.kind).map_err(wrong)?;
+            values[index] = read_value(raw.get(), &column.kind).map_err(wrong)?;
         }
     }
     Ok(values)
@@ -118,21 +120,21 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, CodecError> {
             "false" => Ok(Value::Boolean(false)),
             _ => Err(wrong()),
         },
-        SqlType::Integer => whole(&plain(raw)?)
+        SqlType::Integer => parse_integer(&plain(raw)?)
             .and_then(|number| number.try_into().ok())
             .map(Value::Integer)
             .ok_or_else(wrong),
-        SqlType::Bigint => whole(&plain(raw)?).map(Value::Bigint).ok_or_else(wrong),
-        SqlType::Date => match whole(&plain(raw)?) {
+        SqlType::Bigint => parse_integer(&plain(raw)?).map(Value::Bigint).ok_or_else(wrong),
+        SqlType::Date => match parse_integer(&plain(raw)?) {
             Some(days) => days.try_into().map(Value::Date).map_err(|_| wrong()),
             None => Ok(cast::parse(&plain(raw)?, kind)?),
         },
-        SqlType::Time => match whole(&plain(raw)?) {
+        SqlType::Time => match parse_integer(&plain(raw)?) {
             Some(millis @ 0..86_400_000) => Ok(Value::Time(millis as i32)),
             Some(_) => Err(wrong()),
             None => Ok(cast::parse(&plain(raw)?, kind)?),
         },
-        SqlType::Timestamp => match whole(&plain(raw)?) {
+        SqlType::Timestamp => match parse_integer(&plain(raw)?) {
             Some(millis) => Ok(Value::Timestamp(millis)),
             None => Ok(cast::parse(&plain(raw)?, kind)?),
         },
@@ -153,20 +155,21 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, CodecError> {
             let items: Vec<&RawValue> = serde_json::from_str(raw).map_err(|_| wrong())?;
             items
                 .into_iter()
-                .map(|one| read_value(one.get(), item))
+                .map(|element| read_value(element.get(), item))
                 .collect::<Result<Vec<_>, _>>()
                 .map(|all| Value::Array(all.into()))
         }
         SqlType::Map(key, value) => {
             let Object(mut fields) = object(raw).map_err(|_| wrong())?;
-            // As for columns, the last member of a name counts.
+            // If several members have the same name, the last one counts, as for columns.
             let mut names = std::collections::BTreeSet::new();
             fields.reverse();
             fields.retain(|(name, _)| names.insert(name.clone()));
             fields.reverse();
-            let entry = |(name, one): (Cow<'_, str>, &RawValue)| {
+
+            let entry = |(name, member): (Cow<'_, str>, &RawValue)| {
                 let key = if **key == SqlType::String { Value::text(name) } else { cast::parse(&name, key)? };
-                Ok((key, read_value(one.get(), value)?))
+                Ok((key, read_value(member.get(), value)?))
             };
             fields
                 .into_iter()
@@ -180,7 +183,7 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, CodecError> {
 }
 
 /// Parses an integer, which may be written with an exponent or a fraction of zeros.
-fn whole(text: &str) -> Option<i64> {
+fn parse_integer(text: &str) -> Option<i64> {
     text.parse().ok().or_else(|| {
         let number: Decimal = text.trim().parse().ok()?;
         let integer = number.rescaled(0, Rounding::Floor);
@@ -213,12 +216,12 @@ pub(super) fn members_named<'a>(raw: &'a str, names: &[&str]) -> Result<Vec<Opti
         members(raw).map_err(|_| format!("{raw:.60} is not an object"))?.into_iter().enumerate()
     {
         let exact =
-            [position].into_iter().chain(0..names.len()).find(|place| names.get(*place) == Some(&&*name));
-        let place = exact.or_else(|| {
-            let mut similar = (0..names.len()).filter(|place| fold(names[*place]) == fold(&name));
+            [position].into_iter().chain(0..names.len()).find(|index| names.get(*index) == Some(&&*name));
+        let index = exact.or_else(|| {
+            let mut similar = (0..names.len()).filter(|index| fold(names[*index]) == fold(&name));
             similar.next().filter(|_| similar.next().is_none())
         });
-        if found[place.ok_or_else(|| format!("the schema has no field {name}"))?]
+        if found[index.ok_or_else(|| format!("the schema has no field {name}"))?]
             .replace(value.get())
             .is_some()
         {
@@ -228,11 +231,11 @@ pub(super) fn members_named<'a>(raw: &'a str, names: &[&str]) -> Result<Vec<Opti
     Ok(found)
 }
 
-/// Parses a float or double. A fraction becomes the nearest one, but a whole number must fit exactly.
+/// Parses a float or double. A fraction is rounded to the nearest value, but a whole number must fit exactly.
 pub(super) fn floating(text: &str, is_float: bool) -> Option<f64> {
     let number = cast::double(text.trim())?;
     let stored = if is_float { super::adapt::to_float(number).ok()?.into() } else { number };
-    text.parse::<i128>().ok().is_none_or(|whole| stored as i128 == whole).then_some(stored)
+    text.parse::<i128>().ok().is_none_or(|integer| stored as i128 == integer).then_some(stored)
 }
 
 /// Like [`read_value`] for a scalar, but refuses what it would round.
@@ -244,6 +247,7 @@ pub(super) fn read_exactly(raw: &str, kind: &SqlType) -> Result<Value, CodecErro
     read_value(raw, kind)
 }
 
+/// Appends a text to `out` as a JSON string.
 pub fn write_text(out: &mut String, text: &str) {
     if has_escapes(text) {
         return out.push_str(&serde_json::to_string(text).expect("text is JSON"));
@@ -253,10 +257,11 @@ pub fn write_text(out: &mut String, text: &str) {
     out.push('"');
 }
 
+/// Appends the values of these fields to `out` as a JSON object. See [`write_value`] for `readable`.
 pub fn write_fields(out: &mut String, fields: &[Field], values: &[Value], readable: bool) {
     out.push('{');
-    for (place, (field, value)) in fields.iter().zip(values).enumerate() {
-        if place > 0 {
+    for (index, (field, value)) in fields.iter().zip(values).enumerate() {
+        if index > 0 {
             out.push(',');
         }
         write_text(out, &field.name);
@@ -266,7 +271,7 @@ pub fn write_fields(out: &mut String, fields: &[Field], values: &[Value], readab
     out.push('}');
 }
 
-/// `readable` has dates as text instead of numbers.
+/// Appends a value to `out` as JSON. With `readable`, dates and times are written as text instead of numbers.
 pub fn write_value(out: &mut String, value: &Value, kind: &SqlType, readable: bool) {
     let written = match value {
         Value::Null => out.write_str("null"),
@@ -289,24 +294,24 @@ pub fn write_value(out: &mut String, value: &Value, kind: &SqlType, readable: bo
         Value::Array(items) => {
             let SqlType::Array(item) = kind else { return out.push_str("null") };
             out.push('[');
-            for (place, one) in items.iter().enumerate() {
-                if place > 0 {
+            for (index, element) in items.iter().enumerate() {
+                if index > 0 {
                     out.push(',');
                 }
-                write_value(out, one, item, readable);
+                write_value(out, element, item, readable);
             }
             out.write_str("]")
         }
         Value::Map(entries) => {
             let SqlType::Map(_, inner) = kind else { return out.push_str("null") };
             out.push('{');
-            for (place, (key, one)) in entries.iter().enumerate() {
-                if place > 0 {
+            for (index, (key, entry_value)) in entries.iter().enumerate() {
+                if index > 0 {
                     out.push(',');
                 }
                 write_text(out, &cast::display(key));
                 out.push(':');
-                write_value(out, one, inner, readable);
+                write_value(out, entry_value, inner, readable);
             }
             out.write_str("}")
         }
@@ -329,10 +334,13 @@ pub fn to_json(value: &Value, kind: &SqlType) -> serde_json::Value {
 /// Removes the white space between the tokens of valid JSON. Numbers keep their digits.
 pub fn compact(json: &str) -> String {
     let (mut in_string, mut is_escaped) = (false, false);
-    let keep = |letter: &char| {
-        in_string ^= *letter == '"' && !is_escaped;
-        is_escaped = *letter == '\\' && !is_escaped;
-        in_string || !letter.is_ascii_whitespace()
-    };
-    json.chars().filter(keep).collect()
+    let mut compacted = String::new();
+    for letter in json.chars() {
+        in_string ^= letter == '"' && !is_escaped;
+        is_escaped = letter == '\\' && !is_escaped;
+        if in_string || !letter.is_ascii_whitespace() {
+            compacted.push(letter);
+        }
+    }
+    compacted
 }

@@ -1,4 +1,5 @@
-//! A row has only null for a missing value, but most JSON Schemas want such a property to be absent.
+//! Omits null properties that a JSON Schema forbids. A row has only null for a missing value, but most JSON Schemas
+//! want such a property to be absent.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +62,7 @@ impl<'a> Schemas<'a> {
     }
 }
 
-/// `None` if the schema's own keywords say nothing about it.
+/// Returns whether a schema allows null, or `None` if the schema's own keywords do not say.
 fn allows_null(schema: &Json) -> Option<bool> {
     let by_type = schema.get("type").map(|kind| match kind {
         Json::Array(kinds) => kinds.iter().any(|kind| kind == "null"),
@@ -72,6 +73,8 @@ fn allows_null(schema: &Json) -> Option<bool> {
     [by_type, by_enum, by_const].into_iter().flatten().reduce(|left, right| left && right)
 }
 
+/// Returns `text` without its forbidden null properties, or `None` if nothing changes. `nodes` are the schemas that
+/// describe it.
 fn rewrite<'a>(
     text: &str,
     nodes: Vec<Node<'a>>,
@@ -123,6 +126,7 @@ fn rewrite_object(
             is_changed = true;
             continue;
         }
+
         let mut changed = None;
         if value.starts_with(['{', '[']) {
             let mut nodes = property();
@@ -132,6 +136,7 @@ fn rewrite_object(
             changed = rewrite(value, nodes, named, depth);
         }
         is_changed |= changed.is_some();
+
         if !out.is_empty() {
             out.push(',');
         }

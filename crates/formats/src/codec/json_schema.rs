@@ -50,13 +50,15 @@ fn sql_type(
     infer: &mut dyn FnMut(&Json) -> Result<SqlType, SchemaError>,
 ) -> Result<SqlType, SchemaError> {
     if let Some(choices) = schema["oneOf"].as_array().or_else(|| schema["anyOf"].as_array()) {
-        let known: Vec<&Json> = choices.iter().filter(|one| one["type"] != "null").collect();
+        let known: Vec<&Json> = choices.iter().filter(|choice| choice["type"] != "null").collect();
         return match known[..] {
-            [one] => infer(one),
-            // The column holds the JSON text.
+            [choice] => infer(choice),
+            // With several alternatives, the column holds the JSON text.
             _ => Ok(SqlType::String),
         };
     }
+
+    // Connect's converters name their logical types in the title.
     match schema["title"].as_str() {
         Some(DECIMAL) => {
             let parameter = |name: &str| schema["connect.parameters"][name].as_str()?.parse::<u32>().ok();
@@ -70,8 +72,9 @@ fn sql_type(
         Some(TIMESTAMP) => return Ok(SqlType::Timestamp),
         _ => {}
     }
+
     let kind = match &schema["type"] {
-        Json::Array(all) => all.iter().filter_map(Json::as_str).find(|one| *one != "null"),
+        Json::Array(all) => all.iter().filter_map(Json::as_str).find(|name| *name != "null"),
         kind => kind.as_str(),
     };
     Ok(match (kind, schema["connect.type"].as_str()) {
@@ -142,9 +145,9 @@ fn plain(kind: &SqlType) -> Json {
             json!({"type": "object", "connect.type": "map", "additionalProperties": nullable(value)})
         }
         SqlType::Struct(fields) => {
-            let property = |(place, field): (usize, &Field)| {
+            let property = |(index, field): (usize, &Field)| {
                 let mut property = nullable(&field.kind);
-                property["connect.index"] = place.into();
+                property["connect.index"] = index.into();
                 (field.name.clone(), property)
             };
             let properties: serde_json::Map<String, Json> = fields.iter().enumerate().map(property).collect();

@@ -21,7 +21,8 @@ use crate::codec::{CodecError, SchemaError};
 use crate::regex::Regex;
 
 thread_local! {
-    /// A `pattern` of the current validation has exceeded its limit, so that the verdict means nothing.
+    /// Whether a `pattern` of the current validation has exceeded its backtracking limit, which makes the verdict
+    /// meaningless.
     static HAS_PATTERN_FAILED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -32,7 +33,8 @@ pub struct Validator {
     interruptible: Option<Interruptible>,
 }
 
-/// Gives the same verdicts. Its errors would quote the checkpoints.
+/// A copy of the validator whose schema has checkpoints. The copy gives the same verdicts, but is not used for error
+/// messages, because those would quote the checkpoints.
 struct Interruptible {
     compiled: jsonschema::Validator,
     name_patterns: Vec<Regex>,
@@ -80,7 +82,7 @@ impl Validator {
     /// Like [`Self::new`], for validations that [`crate::interruption`] can end at any point.
     pub fn interruptible(root: &Json, named: &BTreeMap<String, Json>) -> Result<Self, SchemaError> {
         let plain = Self::new(root, named)?;
-        // It fails only for a `$ref` that takes a map of schemas for a schema.
+        // Compiling with checkpoints fails only if a `$ref` points at a map of schemas as if the map were a schema.
         Ok(Self { interruptible: Interruptible::compile(root, named).ok(), ..plain })
     }
 
@@ -99,7 +101,7 @@ impl Validator {
         self.first_violation(value, excerpt)
     }
 
-    /// Returns the first violation without quoting the value, for those who may not read it.
+    /// Returns the first violation without quoting the value, for callers who may not read the value.
     pub fn validate_masked(&self, value: &Json) -> Result<(), CodecError> {
         self.first_violation(value, |_| "the value".to_owned())
     }
@@ -108,6 +110,7 @@ impl Validator {
         if !self.graph.fits_stack(value) {
             return Err(CodecError::new(format!("the schema cannot be checked: {}", cost::TOO_DEEP)));
         }
+
         HAS_PATTERN_FAILED.set(false);
         let is_valid = match &self.interruptible {
             Some(interruptible) => interruptible.is_valid(value),
@@ -121,6 +124,7 @@ impl Validator {
         if is_valid {
             return Ok(());
         }
+
         if !self.graph.can_explain(value) {
             return Err(CodecError::new(format!("#: {} does not match the schema", show(value))));
         }

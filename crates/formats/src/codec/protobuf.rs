@@ -34,11 +34,11 @@ pub fn message(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescr
 
 /// Writes the message indexes of Confluent's wire format. The first message is a single zero.
 pub fn put_indexes(out: &mut Vec<u8>, file: &FileDescriptor, message: &MessageDescriptor) {
-    match file.messages().position(|one| one.full_name() == message.full_name()) {
+    match file.messages().position(|candidate| candidate.full_name() == message.full_name()) {
         None | Some(0) => out.push(0),
-        Some(place) => {
+        Some(index) => {
             put_varlong(out, 1);
-            put_varlong(out, place as i64);
+            put_varlong(out, index as i64);
         }
     }
 }
@@ -86,7 +86,7 @@ pub(super) fn known(message: &MessageDescriptor) -> Option<SqlType> {
     })
 }
 
-/// The `params` of Confluent's `field_meta` option.
+/// Returns the `params` of Confluent's `field_meta` option.
 pub fn parameters(field: &FieldDescriptor) -> Option<std::collections::BTreeMap<String, String>> {
     let options = field.options();
     let (_, meta) = options.extensions().find(|(option, _)| option.full_name() == "confluent.field_meta")?;
@@ -104,6 +104,7 @@ fn declared_decimal(field: &FieldDescriptor) -> Option<SqlType> {
     Some(SqlType::decimal(number("precision").unwrap_or(64), number("scale")?))
 }
 
+/// Returns the SQL type of one value of a field, whether or not the field is repeated.
 fn single(kind: &Kind, field: &FieldDescriptor, expansion: &mut Expansion) -> Result<SqlType, SchemaError> {
     if expansion.is_exact
         && let Some(exact) = Exact::of(kind)
@@ -131,6 +132,7 @@ fn single(kind: &Kind, field: &FieldDescriptor, expansion: &mut Expansion) -> Re
     })
 }
 
+/// Returns the key and value fields of a map field.
 pub(super) fn entry(field: &FieldDescriptor) -> Option<(FieldDescriptor, FieldDescriptor)> {
     match field.kind() {
         Kind::Message(entry) if field.is_map() => {
@@ -145,10 +147,11 @@ fn field_type(field: &FieldDescriptor, expansion: &mut Expansion) -> Result<SqlT
     if let Some((key, value)) = entry(field) {
         return Ok(SqlType::map(single(key.kind())?, single(value.kind())?));
     }
-    let one = single(field.kind())?;
-    Ok(if field.is_list() { SqlType::array(one) } else { one })
+    let element = single(field.kind())?;
+    Ok(if field.is_list() { SqlType::array(element) } else { element })
 }
 
+/// Returns the SQL type of a message.
 pub fn infer(message: &MessageDescriptor) -> Result<SqlType, SchemaError> {
     expand(message, &mut Expansion::default())
 }
@@ -162,11 +165,13 @@ pub(super) fn expand(message: &MessageDescriptor, expansion: &mut Expansion) -> 
     })
 }
 
+/// Decodes a message as a value of the type that [`infer`] returns.
 pub fn read(bytes: Bytes, message: &MessageDescriptor) -> Result<Value, CodecError> {
     let found = DynamicMessage::decode(message.clone(), bytes).map_err(|error| error.to_string())?;
     from_message(&found)
 }
 
+/// Returns the value of a signed integer field, or 0 if the message has no such field.
 pub(super) fn number(message: &DynamicMessage, field: &str) -> i64 {
     match message.get_field_by_name(field).as_deref() {
         Some(Proto::I32(number)) => i64::from(*number),
@@ -175,6 +180,7 @@ pub(super) fn number(message: &DynamicMessage, field: &str) -> i64 {
     }
 }
 
+/// Converts a message to a value. A well-known message becomes a single value, and any other a struct.
 pub(super) fn from_message(message: &DynamicMessage) -> Result<Value, CodecError> {
     let descriptor = message.descriptor();
     if let Some(kind) = known(&descriptor) {
@@ -214,16 +220,17 @@ pub(super) fn from_message(message: &DynamicMessage) -> Result<Value, CodecError
             }
         });
     }
+
     from_fields(message, from_proto)
 }
 
-/// `convert` takes each single value, and each key of a map.
+/// Converts a message's fields to a struct. `convert` is called with each single value, and each key of a map.
 pub(super) fn from_fields(
     message: &DynamicMessage,
     convert: fn(&Proto, &Kind) -> Result<Value, CodecError>,
 ) -> Result<Value, CodecError> {
     let descriptor = message.descriptor();
-    let one = |field: FieldDescriptor| {
+    let read_field = |field: FieldDescriptor| {
         if field.supports_presence() && !message.has_field(&field) {
             return Ok(Value::Null);
         }
@@ -244,7 +251,8 @@ pub(super) fn from_fields(
             (value, _) => convert(value, &field.kind()),
         }
     };
-    Ok(Value::Struct(descriptor.fields().map(one).collect::<Result<Vec<_>, CodecError>>()?.into()))
+
+    Ok(Value::Struct(descriptor.fields().map(read_field).collect::<Result<Vec<_>, CodecError>>()?.into()))
 }
 
 pub(super) fn from_proto(value: &Proto, kind: &Kind) -> Result<Value, CodecError> {
@@ -259,8 +267,10 @@ pub(super) fn from_proto(value: &Proto, kind: &Kind) -> Result<Value, CodecError
         Proto::String(text) => Value::text(text),
         Proto::Bytes(bytes) => Value::Bytes(bytes.clone()),
         Proto::EnumNumber(number) => {
-            let name =
-                kind.as_enum().and_then(|one| one.get_value(*number)).map(|value| value.name().to_owned());
+            let name = kind
+                .as_enum()
+                .and_then(|symbols| symbols.get_value(*number))
+                .map(|value| value.name().to_owned());
             Value::text(name.unwrap_or_else(|| number.to_string()))
         }
         Proto::Message(message) => from_message(message)?,
@@ -278,11 +288,13 @@ pub(super) fn to_message(
     descriptor: &MessageDescriptor,
 ) -> Result<DynamicMessage, CodecError> {
     let mut message = DynamicMessage::new(descriptor.clone());
-    // A schema may define its own message under a well-known name.
+    // A schema may define its own message under a well-known name, so setting a field can fail. The first failure is
+    // kept.
     let mut mismatch = None;
     let mut set = |name: &str, value: Proto| {
         mismatch = mismatch.take().or(message.try_set_field_by_name(name, value).err())
     };
+
     match (descriptor.full_name(), value) {
         ("google.protobuf.Timestamp", Value::Timestamp(millis)) => {
             set("seconds", Proto::I64(millis.div_euclid(1000)));
@@ -329,6 +341,7 @@ pub(super) fn to_message(
             set("value", to_proto(value, &field.kind())?);
         }
     }
+
     mismatch.map_or(Ok(message), |error| Err(CodecError::from_cause(error)))
 }
 
@@ -358,7 +371,8 @@ fn to_proto(value: &Value, kind: &Kind) -> Result<Proto, CodecError> {
     if value.is_null() {
         return Ok(Proto::default_value(kind));
     }
-    let whole = || value.as_i64().ok_or_else(|| CodecError::new(format!("{value:?} does not fit its field")));
+    let integer =
+        || value.as_i64().ok_or_else(|| CodecError::new(format!("{value:?} does not fit its field")));
     Ok(match (kind, value) {
         (Kind::Message(message), value) => Proto::Message(to_message(value, message)?),
         (Kind::Bool, Value::Boolean(truth)) => Proto::Bool(*truth),
@@ -371,12 +385,12 @@ fn to_proto(value: &Value, kind: &Kind) -> Result<Proto, CodecError> {
                 symbols.get_value_by_name(text).ok_or_else(|| format!("{text} is no symbol of the enum"))?;
             Proto::EnumNumber(symbol.number())
         }
-        (Kind::Int32 | Kind::Sint32 | Kind::Sfixed32, _) => Proto::I32(whole()? as i32),
-        (Kind::Int64 | Kind::Sint64 | Kind::Sfixed64, _) => Proto::I64(whole()?),
+        (Kind::Int32 | Kind::Sint32 | Kind::Sfixed32, _) => Proto::I32(integer()? as i32),
+        (Kind::Int64 | Kind::Sint64 | Kind::Sfixed64, _) => Proto::I64(integer()?),
         (Kind::Uint32 | Kind::Fixed32, _) => {
-            Proto::U32(whole()?.try_into().map_err(|_| format!("{value:?} does not fit uint32"))?)
+            Proto::U32(integer()?.try_into().map_err(|_| format!("{value:?} does not fit uint32"))?)
         }
-        (Kind::Uint64 | Kind::Fixed64, _) => Proto::U64(whole()? as u64),
+        (Kind::Uint64 | Kind::Fixed64, _) => Proto::U64(integer()? as u64),
         _ => return Err(CodecError::new(format!("{value:?} does not fit its field"))),
     })
 }
@@ -386,7 +400,7 @@ pub fn define(kind: &SqlType, name: Option<&str>, nulls: Nulls) -> Result<String
     define_with(kind, name, nulls, false)
 }
 
-/// With `annotated`, decimal fields declare their precision and scale.
+/// Like [`define`]. With `annotated`, decimal fields declare their precision and scale.
 pub fn define_with(
     kind: &SqlType,
     name: Option<&str>,
@@ -400,11 +414,12 @@ pub fn define_with(
     let SqlType::Struct(fields) = kind else {
         return Err(SchemaError::new("Protobuf has messages alone, no single values"));
     };
+
     let mut count = 0;
     let full = name.unwrap_or("ConnectDefault1");
     let (package, name) = full.rsplit_once('.').unwrap_or(("", full));
     let package = if package.is_empty() { String::new() } else { format!("package {package};\n") };
-    let body = body(fields, name, nulls, annotated, &mut imports, &mut count)?;
+    let body = define_message(fields, name, nulls, annotated, &mut imports, &mut count)?;
     let imports: String = imports.into_iter().map(|file| format!("import \"{file}\";\n")).collect();
     Ok(format!("syntax = \"proto3\";\n{package}\n{imports}{body}"))
 }
@@ -422,7 +437,9 @@ fn wrapper(kind: &SqlType) -> Option<&'static str> {
     })
 }
 
-fn body(
+/// Returns the text of a message with its nested messages. Adds the files that it needs to `imports`. `count` numbers
+/// the nested messages.
+fn define_message(
     fields: &[Field],
     name: &str,
     nulls: Nulls,
@@ -431,7 +448,7 @@ fn body(
     count: &mut usize,
 ) -> Result<String, SchemaError> {
     let (mut inner, mut lines) = (String::new(), String::new());
-    for (place, Field { name, kind }) in fields.iter().enumerate() {
+    for (index, Field { name, kind }) in fields.iter().enumerate() {
         let valid = name.starts_with(|c: char| c.is_ascii_alphabetic())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         if !valid {
@@ -439,7 +456,7 @@ fn body(
                 "Schema is not compatible with Protobuf: Illegal name: {name}"
             )));
         }
-        let mut one = |kind: &SqlType| -> Result<String, SchemaError> {
+        let mut type_name = |kind: &SqlType| -> Result<String, SchemaError> {
             Ok(match kind {
                 SqlType::Boolean => "bool".to_owned(),
                 SqlType::Integer => "int32".to_owned(),
@@ -466,7 +483,7 @@ fn body(
                 SqlType::Struct(fields) => {
                     *count += 1;
                     let name = format!("ConnectDefault{}", *count + 1);
-                    inner.push_str(&body(fields, &name, nulls, annotated, imports, count)?);
+                    inner.push_str(&define_message(fields, &name, nulls, annotated, imports, count)?);
                     name
                 }
                 other => {
@@ -476,6 +493,7 @@ fn body(
                 }
             })
         };
+
         let options = match if let SqlType::Array(item) | SqlType::Map(_, item) = kind { item } else { kind }
         {
             SqlType::Decimal { precision, scale } if annotated => format!(
@@ -483,20 +501,24 @@ fn body(
             ),
             _ => String::new(),
         };
-        let number = format!("{}{options}", place + 1);
+
+        let number = format!("{}{options}", index + 1);
         let line = match kind {
-            SqlType::Array(item) => format!("  repeated {} {name} = {number};\n", one(item)?),
-            SqlType::Map(key, value) => format!("  map<{}, {}> {name} = {number};\n", one(key)?, one(value)?),
-            SqlType::Struct(_) => format!("  {} {name} = {number};\n", one(kind)?),
+            SqlType::Array(item) => format!("  repeated {} {name} = {number};\n", type_name(item)?),
+            SqlType::Map(key, value) => {
+                format!("  map<{}, {}> {name} = {number};\n", type_name(key)?, type_name(value)?)
+            }
+            SqlType::Struct(_) => format!("  {} {name} = {number};\n", type_name(kind)?),
             kind => {
                 let (word, kind) = match (nulls, wrapper(kind)) {
                     (Nulls::Wrapped, Some(wrapper)) => ("", wrapper.to_owned()),
-                    (Nulls::Optional, Some(_)) => ("optional ", one(kind)?),
-                    _ => ("", one(kind)?),
+                    (Nulls::Optional, Some(_)) => ("optional ", type_name(kind)?),
+                    _ => ("", type_name(kind)?),
                 };
                 format!("  {word}{kind} {name} = {number};\n")
             }
         };
+
         lines.push_str(&line);
         imports.extend((!options.is_empty()).then_some("confluent/meta.proto"));
     }

@@ -92,7 +92,7 @@ fn convert(value: &Proto, kind: &Kind) -> Result<Value, CodecError> {
     }
 }
 
-/// It has six digits after the point, or nine if it needs them.
+/// Formats a `Timestamp` as ISO 8601 text, with six digits after the point, or nine if it needs them.
 fn instant(timestamp: &DynamicMessage) -> Option<String> {
     let nanos = number(timestamp, "nanos");
     let seconds = number(timestamp, "seconds").checked_add(nanos.div_euclid(SECOND_NANOS))?;
@@ -102,7 +102,8 @@ fn instant(timestamp: &DynamicMessage) -> Option<String> {
     Some(format!("{date}T{time}Z"))
 }
 
-/// The decoder has limited the depth.
+/// Converts a `Struct`, a `Value` or a `ListValue` to JSON. The recursion is bounded, because the decoder has limited
+/// the depth.
 fn json(value: &Proto) -> Json {
     match value {
         Proto::Bool(truth) => (*truth).into(),

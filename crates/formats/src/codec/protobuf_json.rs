@@ -1,4 +1,5 @@
-//! Shows a Protobuf message as plain JSON. It looks like the message's SQL value, but unsigned numbers and nanoseconds are exact.
+//! Shows a Protobuf message as plain JSON. The JSON looks like the message's SQL value, but unsigned numbers and
+//! nanoseconds are exact.
 
 use std::fmt::Write as _;
 
@@ -13,7 +14,7 @@ use crate::data::cast;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 
-/// `encoded` has the bytes of the message, for the order of its maps.
+/// Returns a message as plain JSON. `encoded` holds the message's bytes, which give the order of its map entries.
 pub(crate) fn plain(
     message: &DynamicMessage,
     encoded: &[u8],
@@ -24,11 +25,13 @@ pub(crate) fn plain(
     Ok(out)
 }
 
-/// Only arrays, maps and structs need their type to be written.
+/// Appends a scalar as JSON. The type that is passed on is a placeholder, because only arrays, maps and structs need
+/// theirs.
 pub(super) fn write_scalar(out: &mut String, value: &Value) {
     write_value(out, value, &SqlType::String, true);
 }
 
+/// Appends the items between two brackets, separated by commas.
 pub(super) fn write_all<T>(
     out: &mut String,
     [open, close]: [char; 2],
@@ -59,7 +62,7 @@ fn occurrences(mut encoded: &[u8], field: u32) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Whether a well-known message can be written as a single value, from which it is encoded alike.
+/// Whether a well-known message can be written as a single value that encodes back to the same message.
 fn is_single_value(message: &DynamicMessage) -> bool {
     match message.descriptor().name() {
         "Timestamp" => {
@@ -110,6 +113,8 @@ fn write_message(
             _ => write_scalar(out, &from_message(message)?),
         },
     }
+
+    // Fields that the schema lacks become one more member, so that they survive an edit.
     let mut unknown = Vec::new();
     message.unknown_fields().for_each(|field| field.encode(&mut unknown));
     if !unknown.is_empty() && out.ends_with('}') {
@@ -139,20 +144,21 @@ fn write_field(
             write_all(out, ['[', ']'], items, |out, item| write_field(out, item, field, encoded, instants))?
         }
         (Proto::Map(entries), Some((_, inner))) => {
+            // A decoded map has no order, so the order of the entries is read from the encoded bytes.
             let mut entries: Vec<_> = entries.iter().collect();
-            let places = encoded.enumerate().filter_map(|(place, pair)| {
+            let positions = encoded.enumerate().filter_map(|(position, pair)| {
                 let decoded = DynamicMessage::decode(inner.parent_message().clone(), pair).ok()?;
-                Some((decoded.get_field_by_number(1)?.into_owned().into_map_key()?, (place, pair)))
+                Some((decoded.get_field_by_number(1)?.into_owned().into_map_key()?, (position, pair)))
             });
-            let places: std::collections::HashMap<_, _> = places.collect();
-            entries.sort_by_key(|(key, _)| (places.get(*key).map(|(place, _)| *place), *key));
+            let positions: std::collections::HashMap<_, _> = positions.collect();
+            entries.sort_by_key(|(key, _)| (positions.get(*key).map(|(position, _)| *position), *key));
             write_all(out, ['{', '}'], entries, |out, (key, value)| {
                 let _ = write!(out, "{}:", Json::from(key_text(key)));
                 write_field(
                     out,
                     value,
                     &inner,
-                    &mut occurrences(places.get(key).map_or(&[], |(_, pair)| pair), 2),
+                    &mut occurrences(positions.get(key).map_or(&[], |(_, pair)| pair), 2),
                     instants,
                 )
             })?;

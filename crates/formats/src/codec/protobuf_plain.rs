@@ -17,6 +17,7 @@ use crate::data::value::Value;
 pub(super) const UNKNOWN: &str = "@unknown";
 const DEPTH_MAX: usize = 100;
 
+/// Encodes the JSON text `raw` as a message of this type.
 pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Result<Vec<u8>, CodecError> {
     if depth == DEPTH_MAX {
         return Err(CodecError::new("the value is nested too deeply"));
@@ -24,10 +25,12 @@ pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Re
     if !raw.starts_with('{') {
         return well_known(raw, message, depth);
     }
+
     let fields: Vec<_> = message.fields().collect();
     let mut given =
         members_named(raw, &Vec::from_iter(fields.iter().map(FieldDescriptor::name).chain([UNKNOWN])))?;
     let unknown = given.pop().flatten().map(|raw| single(raw, &Kind::Bytes, depth)).transpose()?;
+
     let (mut out, mut oneofs) = (Vec::new(), Vec::new());
     for (field, raw) in fields.iter().zip(given) {
         let Some(raw) = raw.filter(|raw| *raw != "null") else {
@@ -36,6 +39,7 @@ pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Re
             }
             continue;
         };
+
         if let Some(oneof) = field.containing_oneof() {
             if oneofs.contains(&oneof) {
                 return Err(CodecError::new(format!("the oneof {} has several values", oneof.name())));
@@ -45,6 +49,7 @@ pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Re
         put_field(&mut out, raw, field, depth + 1)
             .map_err(|error| format!("the field {}: {error}", field.name()))?;
     }
+
     out.extend(unknown.into_iter().flatten());
     Ok(out)
 }
@@ -69,6 +74,7 @@ fn well_known(raw: &str, message: &MessageDescriptor, depth: usize) -> Result<Ve
     Ok(built.encode_to_vec())
 }
 
+/// Appends one occurrence of a field: its tag, its length if it has one, and `data`.
 fn put(out: &mut Vec<u8>, field: &FieldDescriptor, wire_type: WireType, data: &[u8]) {
     let wire_type = if field.is_group() { WireType::StartGroup } else { wire_type };
     encode_key(field.number(), wire_type, out);
@@ -81,6 +87,7 @@ fn put(out: &mut Vec<u8>, field: &FieldDescriptor, wire_type: WireType, data: &[
     }
 }
 
+/// Appends all occurrences of a field. A default value is omitted unless the field has presence.
 fn put_field(out: &mut Vec<u8>, raw: &str, field: &FieldDescriptor, depth: usize) -> Result<(), CodecError> {
     let (kind, wire_type) = (field.kind(), field.kind().wire_type());
     if let Some((keys, values)) = entry(field) {

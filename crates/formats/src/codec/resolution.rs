@@ -20,12 +20,13 @@ pub enum Shape<'a> {
     Avro(&'a Avro, &'a avro::Names),
     Protobuf(MessageDescriptor),
     ProtobufEnum(EnumDescriptor),
-    /// It has no fields, or its format has no rules.
+    /// A type that has no fields, or whose format has no resolution rules.
     Plain,
 }
 
+/// A field of an Avro record or of a Protobuf message.
 struct Member<'a> {
-    /// Its name, then its aliases.
+    /// The field's name, then its aliases.
     names: Vec<String>,
     number: Option<u32>,
     default: Option<&'a serde_json::Value>,
@@ -64,7 +65,11 @@ impl<'a> Shape<'a> {
     /// Returns the branches of an Avro union of several types, by the names of their fields.
     fn branches(&self) -> Option<Vec<(String, Self)>> {
         let (Self::Avro(_, names), Avro::Union(union)) = (self, self.inner_avro()?) else { return None };
-        Some(avro::branches(union).map(|one| (avro::branch_name(one), Self::Avro(one, names))).collect())
+        Some(
+            avro::branches(union)
+                .map(|branch| (avro::branch_name(branch), Self::Avro(branch, names)))
+                .collect(),
+        )
     }
 
     /// Returns how many units of an Avro time make a millisecond.
@@ -80,13 +85,13 @@ impl<'a> Shape<'a> {
     /// Returns what a Protobuf message has in a field that is not written.
     fn implicit_value(&self, number: u32, wanted: &SqlType) -> Option<Value> {
         let Self::Protobuf(message) = self else { return None };
-        let place = message.fields().position(|field| field.number() == number)?;
+        let index = message.fields().position(|field| field.number() == number)?;
         let (Value::Struct(values), SqlType::Struct(fields)) =
             (protobuf::read(bytes::Bytes::new(), message).ok()?, protobuf::infer(message).ok()?)
         else {
             return None;
         };
-        adapt(&values[place], &fields[place].kind, wanted).ok()
+        adapt(&values[index], &fields[index].kind, wanted).ok()
     }
 
     fn members(&self) -> Vec<Member<'a>> {
@@ -118,19 +123,20 @@ impl<'a> Shape<'a> {
         }
     }
 
-    /// Whether both are versions of a message. Generated messages share a name, and number their fields by position.
+    /// Whether both shapes are versions of one message, so that their fields match by number. Generated messages do
+    /// not count, because they share a name and number their fields by position.
     fn shares_numbers(&self, other: &Self) -> bool {
         matches!((self, other), (Self::Protobuf(a), Self::Protobuf(b))
             if a.full_name() == b.full_name() && !a.name().starts_with("ConnectDefault"))
     }
 
-    /// Converts the default of an Avro field. That of a union has one of its types, without a label.
+    /// Converts the default of an Avro field. The default of a union has one of the union's types, without a label.
     fn default(&self, json: &serde_json::Value, wanted: &SqlType) -> Option<Value> {
         let Self::Avro(schema, names) = self else { return None };
         match avro::target(schema, names).ok()? {
             _ if json.is_null() => Some(Value::Null),
             Avro::Union(union) => {
-                avro::branches(union).find_map(|one| Self::Avro(one, names).default(json, wanted))
+                avro::branches(union).find_map(|branch| Self::Avro(branch, names).default(json, wanted))
             }
             schema => {
                 let value = avro_json::parse(json, schema, names).ok()?;
@@ -148,23 +154,23 @@ impl<'a> Shape<'a> {
 /// Converts the values of a writer schema to a reader's type.
 pub enum Resolution {
     Adapt(SqlType, SqlType),
-    /// Both formats can change a field between string and bytes.
+    /// Converts between string and bytes. Both Avro and Protobuf allow a field to change between the two.
     Utf8,
     Constant(Value),
     /// A field of the writer's record.
     Field(usize, Box<Resolution>),
-    /// Each part is computed from the whole value.
+    /// Builds the reader's record. Each part is computed from the writer's whole value.
     Record(Vec<Resolution>),
     Array(Box<Resolution>),
     Map(Box<Resolution>, Box<Resolution>),
-    /// One for each branch of the writer's union.
+    /// A resolution for each branch of the writer's union.
     Branches(Vec<Resolution>),
-    /// Replaces these values, and resolves the others.
+    /// Replaces the first value of each pair with the second, and resolves all other values.
     Symbols(Vec<(Value, Value)>, Box<Resolution>),
     /// A Protobuf field has become repeated.
     Single(Box<Resolution>),
     Unreadable(String),
-    /// A time becomes a BIGINT in the reader's unit. Both are in units per millisecond.
+    /// A time becomes a BIGINT in the reader's unit. Both fields count units per millisecond.
     TimeUnits {
         written: i64,
         read: i64,
@@ -175,7 +181,8 @@ pub enum Resolution {
 type Typed<'a, 'b> = (&'b Shape<'a>, &'b SqlType);
 
 impl Resolution {
-    /// Adds to `missing` the reader's Avro fields that have neither a value nor a default.
+    /// Plans the conversion from the writer's type to the reader's. Adds to `missing` the reader's Avro fields that
+    /// have neither a value nor a default.
     pub fn new(
         (writer, from): (&Shape<'_>, &SqlType),
         (reader, to): (&Shape<'_>, &SqlType),
@@ -184,10 +191,12 @@ impl Resolution {
         if let Some(resolution) = Self::of_unions((writer, from), (reader, to), missing) {
             return resolution;
         }
+
         match (from, to) {
             (SqlType::Struct(own), SqlType::Struct(wanted)) => {
                 let (written, read) = (writer.members(), reader.members());
                 let field = |wanted: &Field| {
+                    // Find the field in the reader's schema: by its exact name, by another spelling, or by an alias.
                     let mut named = read.iter().filter(|member| member.is_named(&wanted.name));
                     let exact = read.iter().find(|member| member.names[0] == wanted.name);
                     let declared =
@@ -196,7 +205,9 @@ impl Resolution {
                         declared.or_else(|| read.iter().find(|member| member.is_named(&wanted.name)));
                     let number =
                         declared.and_then(|member| member.number).filter(|_| writer.shares_numbers(reader));
-                    let Some(place) = find(own, &written, wanted, declared, number) else {
+
+                    // A field that the writer lacks gets the reader's default.
+                    let Some(index) = find_writer_field(own, &written, wanted, declared, number) else {
                         let default =
                             declared.and_then(|member| member.shape.default(member.default?, &wanted.kind));
                         let default = default.or_else(|| reader.implicit_value(number?, &wanted.kind));
@@ -205,13 +216,14 @@ impl Resolution {
                         }
                         return Self::Constant(default.unwrap_or_default());
                     };
-                    let source = written.iter().find(|member| member.names[0] == own[place].name);
+
+                    let source = written.iter().find(|member| member.names[0] == own[index].name);
                     let [source, target] =
                         [source, declared].map(|member| member.map_or(&Shape::Plain, |member| &member.shape));
-                    let (source, target) = ((source, &own[place].kind), (target, &wanted.kind));
+                    let (source, target) = ((source, &own[index].kind), (target, &wanted.kind));
                     let compatible = number.and_then(|_| Self::of_wire_types(source, target));
                     Self::Field(
-                        place,
+                        index,
                         Box::new(compatible.unwrap_or_else(|| Self::new(source, target, missing))),
                     )
                 };
@@ -263,6 +275,7 @@ impl Resolution {
                 "bytes" => &["string"],
                 _ => &[],
             };
+
             let mut names = std::iter::once(&name).chain(promotions);
             let Some((name, shape)) = names.find_map(|name| branches.iter().find(|(own, _)| own == name))
             else {
@@ -274,6 +287,7 @@ impl Resolution {
             };
             Self::Record(wanted.iter().map(part).collect())
         };
+
         match (writer.branches(), from) {
             (Some(branches), SqlType::Struct(own))
                 if targets.is_some() || !matches!(to, SqlType::Struct(_)) || !reader.members().is_empty() =>
@@ -288,7 +302,7 @@ impl Resolution {
             _ => writer
                 .inner_avro()
                 .filter(|_| targets.is_some())
-                .map(|one| resolve(&avro::branch_name(one), (writer, from))),
+                .map(|schema| resolve(&avro::branch_name(schema), (writer, from))),
         }
     }
 
@@ -297,11 +311,14 @@ impl Resolution {
         let plain = |from: &SqlType, to: &SqlType| {
             Self::new((&Shape::Plain, from), (&Shape::Plain, to), &mut Vec::new())
         };
-        // The values that stand for numbers.
+        // Enums and booleans are encoded as numbers. This returns each number with the value that it stands for.
         let symbols = |shape: &Shape<'_>, kind: &SqlType| match (shape, kind) {
-            (Shape::ProtobufEnum(symbols), SqlType::String) => {
-                Some(symbols.values().map(|one| (one.number(), Value::text(one.name()))).collect::<Vec<_>>())
-            }
+            (Shape::ProtobufEnum(symbols), SqlType::String) => Some(
+                symbols
+                    .values()
+                    .map(|symbol| (symbol.number(), Value::text(symbol.name())))
+                    .collect::<Vec<_>>(),
+            ),
             (_, SqlType::Boolean) => Some(vec![(0, Value::Boolean(false)), (1, Value::Boolean(true))]),
             _ => None,
         };
@@ -309,6 +326,7 @@ impl Resolution {
             matches!(kind, SqlType::Integer | SqlType::Bigint)
                 .then(|| adapt(&Value::Integer(number), &SqlType::Integer, kind).ok())?
         };
+
         let pairs: Vec<_> = match (from, to, symbols(writer, from), symbols(reader, to)) {
             (SqlType::Array(from), SqlType::Array(to), ..) => {
                 return Some(Self::Array(Box::new(Self::of_wire_types((writer, from), (reader, to))?)));
@@ -342,16 +360,16 @@ impl Resolution {
         Some(Self::Symbols(pairs, Box::new(plain(from, to))))
     }
 
-    /// Returns the path of a field of the writer's type that it leaves out. Of the reader's fields, only the `used` ones are
-    /// examined, and those beyond its end.
+    /// Returns the path of a field of the writer's type that the resolution leaves out. A field of the reader is not
+    /// examined if its entry in `used` is false; fields beyond the end of `used` are examined.
     pub fn omitted_field(&self, written: &SqlType, used: &[bool]) -> Option<String> {
         match (self, written) {
             (Self::Record(parts), SqlType::Struct(fields))
                 if parts.iter().all(|part| matches!(part, Self::Field(..) | Self::Constant(_))) =>
             {
-                fields.iter().enumerate().find_map(|(place, field)| {
+                fields.iter().enumerate().find_map(|(index, field)| {
                     let reader = parts.iter().enumerate().find_map(|(column, part)| match part {
-                        Self::Field(own, inner) if *own == place => Some((column, inner)),
+                        Self::Field(own, inner) if *own == index => Some((column, inner)),
                         _ => None,
                     });
                     match reader {
@@ -370,6 +388,7 @@ impl Resolution {
         }
     }
 
+    /// Converts a value of the writer's type to the reader's type.
     pub fn apply(&self, value: &Value) -> Result<Value, CodecError> {
         Ok(match (self, value) {
             (_, Value::Null) => Value::Null,
@@ -408,12 +427,12 @@ impl Resolution {
             (Self::Utf8, Value::Bytes(bytes)) => {
                 Value::text(std::str::from_utf8(bytes).map_err(|error| error.to_string())?)
             }
-            (Self::Field(place, inner), Value::Struct(values)) => inner.apply(&values[*place])?,
+            (Self::Field(index, inner), Value::Struct(values)) => inner.apply(&values[*index])?,
             (Self::Record(parts), _) => {
                 Value::Struct(parts.iter().map(|part| part.apply(value)).collect::<Result<_, _>>()?)
             }
             (Self::Array(item), Value::Array(items)) => {
-                Value::Array(items.iter().map(|one| item.apply(one)).collect::<Result<_, _>>()?)
+                Value::Array(items.iter().map(|element| item.apply(element)).collect::<Result<_, _>>()?)
             }
             (Self::Map(keys, values), Value::Map(entries)) => {
                 let entry = |(key, value): &(Value, Value)| Ok((keys.apply(key)?, values.apply(value)?));
@@ -424,8 +443,8 @@ impl Resolution {
     }
 }
 
-/// Returns the place of the writer's field for a wanted one, which the reader schema may declare.
-fn find(
+/// Returns the index of the writer's field for a wanted field, which the reader schema may declare.
+fn find_writer_field(
     own: &[Field],
     written: &[Member<'_>],
     wanted: &Field,

@@ -46,6 +46,7 @@ pub fn parse_frame<'a>(data: &'a [u8], header: Option<&'a [u8]>) -> Result<Frame
         .or_else(|error| Frame::parse(data, None).map_err(|_| CodecError::from_cause(error)))
 }
 
+/// Starts a record with the magic byte and the schema id.
 pub(crate) fn prefix(id: i32) -> Vec<u8> {
     let mut out = Vec::with_capacity(128);
     out.put_u8(0);
@@ -53,7 +54,8 @@ pub(crate) fn prefix(id: i32) -> Vec<u8> {
     out
 }
 
-/// The columns that a schema gives: its type without the fields that SQL cannot express. `name` chooses one of several messages.
+/// Returns the columns that a schema gives: its type without the fields that SQL cannot express. `name` chooses one of
+/// several messages.
 pub fn infer(schema: &Arc<Schema>, name: Option<&str>) -> Result<SqlType, SchemaError> {
     let kind = match &**schema {
         Schema::Json(schema, named) => json_schema::infer(schema, named)?,
@@ -63,14 +65,14 @@ pub fn infer(schema: &Arc<Schema>, name: Option<&str>) -> Result<SqlType, Schema
     expressible(&kind).ok_or_else(|| SchemaError::new(format!("{kind} has no type in SQL")))
 }
 
-/// A schema with what is derived from it once instead of for each record.
+/// A schema, with the data that is derived from it once instead of for each record.
 pub struct Prepared {
     pub schema: Arc<Schema>,
     pub(crate) names: avro::Names,
     /// Compiled on first use. The validator has no state that a panic could leave inconsistent.
     pub(crate) validator: AssertUnwindSafe<std::sync::OnceLock<Result<Validator, SchemaError>>>,
     with_units: std::sync::OnceLock<Result<SqlType, SchemaError>>,
-    /// By Protobuf message name; Avro has one entry.
+    /// The inferred SQL types, by Protobuf message name. Other formats have one entry.
     kinds: Mutex<HashMap<String, Result<SqlType, SchemaError>>>,
 }
 
@@ -102,12 +104,14 @@ impl Prepared {
         self.with_units.get_or_init(|| avro::infer_with_units(schema, &self.names)).clone()
     }
 
+    /// Returns the SQL type of the schema, or of one of its Protobuf messages.
     pub fn kind(&self, message: Option<&prost_reflect::MessageDescriptor>) -> Result<SqlType, SchemaError> {
         let name = message.map_or("", |message| message.full_name());
         let mut kinds = self.kinds.lock();
         if let Some(known) = kinds.get(name) {
             return known.clone();
         }
+
         let kind = match (&*self.schema, message) {
             (_, Some(message)) => protobuf::infer(message),
             (Schema::Avro(schema, _), _) => avro::infer(schema, &self.names),
@@ -122,6 +126,7 @@ impl Prepared {
         if !frame.is_in_header || Frame::parse(data, None).is_err() {
             return false;
         }
+
         // Neither JSON nor Protobuf can begin with a zero byte.
         let Schema::Avro(schema, _) = &*self.schema else { return true };
         let mut rest = self.add_length(data.clone());
@@ -198,7 +203,8 @@ impl Prepared {
         record
     }
 
-    /// The message of a Protobuf record, from what follows its schema id.
+    /// Consumes the message indexes that follow a Protobuf record's schema id, and returns their message. Other
+    /// formats have none.
     pub fn message(&self, bytes: &mut Bytes) -> Result<Option<prost_reflect::MessageDescriptor>, CodecError> {
         match &*self.schema {
             Schema::Protobuf(file) => protobuf::take_indexes(bytes, file).map(Some),

@@ -17,7 +17,7 @@ const CYCLE_YEARS: i64 = 400;
 const CYCLE_DAYS: i64 = 146_097;
 const EPOCH: civil::DateTime = civil::date(1970, 1, 1).at(0, 0, 0, 0);
 
-/// A calendar date. It is displayed as in ISO 8601, where a year outside 0 to 9999 has a sign.
+/// A calendar date, which is displayed as in ISO 8601, where a year outside 0 to 9999 has a sign.
 #[derive(Clone, Copy, Debug)]
 pub struct Date {
     shifted: civil::Date,

@@ -26,6 +26,7 @@ pub fn cast_with(
     if from == to {
         return Some(Arc::new(|value| Ok(value.clone())));
     }
+
     let change: Cast = match (from, to) {
         (SqlType::Array(a), SqlType::Array(b)) => {
             let item = cast(a, b)?;
@@ -33,7 +34,7 @@ pub fn cast_with(
                 let items = value.as_array().ok_or("no array")?;
                 items
                     .iter()
-                    .map(|one| item(one))
+                    .map(|element| item(element))
                     .collect::<Result<Vec<_>, _>>()
                     .map(|all| Value::Array(all.into()))
             })
@@ -52,17 +53,21 @@ pub fn cast_with(
         }
         (SqlType::Struct(a), SqlType::Struct(b)) => {
             let field = |to: &super::types::Field| match a.iter().position(|from| from.name == to.name) {
-                Some(place) => cast(&a[place].kind, &to.kind).map(|cast| Some((place, cast))),
+                Some(index) => cast(&a[index].kind, &to.kind).map(|cast| Some((index, cast))),
                 None => Some(None),
             };
             let fields: Vec<Option<(usize, Cast)>> = b.iter().map(field).collect::<Option<_>>()?;
             Arc::new(move |value| {
                 let Value::Struct(values) = value else { return Err(CastError::new("no struct")) };
-                let one = |field: &Option<(usize, Cast)>| match field {
-                    Some((place, cast)) => cast(&values[*place]),
+                let cast_field = |field: &Option<(usize, Cast)>| match field {
+                    Some((index, cast)) => cast(&values[*index]),
                     None => Ok(Value::Null),
                 };
-                fields.iter().map(one).collect::<Result<Vec<_>, _>>().map(|all| Value::Struct(all.into()))
+                fields
+                    .iter()
+                    .map(cast_field)
+                    .collect::<Result<Vec<_>, _>>()
+                    .map(|all| Value::Struct(all.into()))
             })
         }
         (from, SqlType::String) if *from != SqlType::Bytes => {
@@ -75,6 +80,7 @@ pub fn cast_with(
         }
         _ => return None,
     };
+
     Some(Arc::new(move |value| if value.is_null() { Ok(Value::Null) } else { change(value) }))
 }
 
@@ -98,6 +104,7 @@ pub fn widen(from: &SqlType, to: &SqlType) -> Option<Cast> {
     fits.then(|| cast(from, to)).flatten()
 }
 
+/// Returns whether CAST converts between these two scalar types.
 fn is_allowed(from: &SqlType, to: &SqlType) -> bool {
     match (from, to) {
         (SqlType::String, to) => to.is_number() || to.is_time() || matches!(to, SqlType::Boolean),
@@ -135,6 +142,7 @@ pub fn convert(value: &Value, to: &SqlType) -> Result<Value, CastError> {
     })
 }
 
+/// Rounds a number to a DECIMAL type, and fails if the number then exceeds the precision of the type.
 pub fn fitted(number: &Decimal, precision: u32, scale: u32) -> Result<Value, CastError> {
     let overflow = || {
         CastError::new(format!(
@@ -198,7 +206,7 @@ pub fn show_double(number: f64) -> String {
     } else if number.is_infinite() {
         if number > 0.0 { "Infinity".to_owned() } else { "-Infinity".to_owned() }
     } else if size == f64::from_bits(1) {
-        // Java writes two digits here, though one would do.
+        // Java writes two digits for the smallest double, though one would do.
         if number > 0.0 { "4.9E-324".to_owned() } else { "-4.9E-324".to_owned() }
     } else if size == 0.0 || (1e-3..1e7).contains(&size) {
         let text = format!("{number}");
@@ -216,7 +224,7 @@ pub fn show_double(number: f64) -> String {
 pub fn text(value: &Value, kind: &SqlType) -> String {
     match (value, kind) {
         (Value::Array(items), SqlType::Array(item)) => {
-            format!("[{}]", items.iter().map(|one| text(one, item)).collect::<Vec<_>>().join(", "))
+            format!("[{}]", items.iter().map(|element| text(element, item)).collect::<Vec<_>>().join(", "))
         }
         (Value::Map(entries), SqlType::Map(key, inner)) => {
             let entry = |(k, v): &(Value, Value)| format!("{}={}", text(k, key), text(v, inner));

@@ -18,7 +18,8 @@ pub struct Decimal {
     pub scale: u32,
 }
 
-/// Exceeds the precision of any type. Without a limit, `1e999999999` would exhaust memory.
+/// The most digits of a parsed number, which exceeds the precision of any type. Without a limit, `1e999999999` would
+/// exhaust memory.
 const DIGITS_MAX: u32 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +117,7 @@ impl Decimal {
         (fitted.precision() <= precision).then_some(fitted)
     }
 
+    /// Returns the quotient, rounded half up to `scale`, or `None` for a division by zero.
     pub fn divide(&self, by: &Self, scale: u32) -> Option<Self> {
         if by.unscaled.sign() == Sign::NoSign {
             return None;
@@ -125,9 +127,10 @@ impl Decimal {
         Some(Self::new(quotient, scale + 1).rescaled(scale, Rounding::HalfUp))
     }
 
+    /// Returns the unscaled values of both numbers at the larger of their scales, and that scale.
     fn aligned(&self, other: &Self) -> (BigInt, BigInt, u32) {
         let scale = self.scale.max(other.scale);
-        let align = |one: &Self| one.rescaled(scale, Rounding::Down).unscaled;
+        let align = |number: &Self| number.rescaled(scale, Rounding::Down).unscaled;
         (align(self), align(other), scale)
     }
 
@@ -202,13 +205,14 @@ impl Ord for Decimal {
     }
 }
 
-/// All digits, without an exponent.
+/// Writes all digits, without an exponent.
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(small) = self.small() else { return self.to_big().write_plain_string(f) };
         let (mut buffer, scale) = (itoa::Buffer::new(), self.scale as usize);
         let digits = buffer.format(small.unsigned_abs());
         let (whole, fraction) = digits.split_at(digits.len().saturating_sub(scale));
+
         f.write_str(if small < 0 { "-" } else { "" })?;
         f.write_str(if whole.is_empty() { "0" } else { whole })?;
         f.write_str(if scale > 0 { "." } else { "" })?;

@@ -174,7 +174,7 @@ impl fmt::Display for SqlType {
     }
 }
 
-/// The type of an expression. A bare NULL has none.
+/// Formats the type of an expression. A bare NULL has no type, and is shown as `null`.
 pub fn shown(kind: Option<&SqlType>) -> String {
     kind.map_or_else(|| "null".to_owned(), SqlType::to_string)
 }

@@ -28,7 +28,7 @@ pub enum Value {
     Array(Arc<[Value]>),
     /// Keys are unique. Entries are in insertion order, which comparisons ignore.
     Map(Arc<[(Value, Value)]>),
-    /// In the order of the type's fields.
+    /// The values of a struct, in the order of the type's fields.
     Struct(Arc<[Value]>),
 }
 
@@ -102,6 +102,7 @@ impl Value {
         self.as_map()?.iter().find(|(other, _)| other == key).map(|(_, value)| value)
     }
 
+    /// Returns the position of the value's type in the sort order. All numeric types share rank 2.
     fn rank(&self) -> u8 {
         match self {
             Self::Null => 0,

@@ -20,6 +20,7 @@ impl Zone {
         if let Some(seconds) = fixed(text) {
             return Ok(Self::Fixed(seconds));
         }
+
         for prefix in ["UTC", "GMT", "UT"] {
             match text.strip_prefix(prefix) {
                 Some("") => return Ok(UTC),
@@ -31,6 +32,7 @@ impl Zone {
                 None => {}
             }
         }
+
         let place = TimeZone::get(text).ok().filter(|place| place.iana_name() == Some(text));
         place.map(Self::Place).ok_or_else(|| TimeError::new(format!("Unknown or invalid time zone: {text}")))
     }
@@ -138,10 +140,12 @@ pub fn fixed(text: &str) -> Option<i32> {
         '-' => -1,
         _ => return None,
     };
+
     let digits = text[1..].replacen(':', "", 1);
     if digits.is_empty() || digits.len() > 4 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
+
     let (hours, minutes) =
         if digits.len() <= 2 { (&digits[..], "0") } else { digits.split_at(digits.len() - 2) };
     let (hours, minutes): (i32, i32) = (hours.parse().ok()?, minutes.parse().ok()?);

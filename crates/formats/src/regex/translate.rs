@@ -17,7 +17,7 @@ struct Flags {
     unicode: bool,
 }
 
-/// `dollar` replaces `$` outside multiline mode.
+/// Returns a Java pattern in the syntax of `fancy-regex`. `dollar` replaces `$` outside multiline mode.
 pub(super) fn translate(pattern: &str, dollar: &str) -> String {
     let (mut input, mut output) = (pattern.chars().peekable(), String::new());
     let (mut flags, mut outer, mut class_depth) = (Flags::default(), Vec::new(), 0_usize);
@@ -60,6 +60,7 @@ fn group(input: &mut Input<'_>, flags: &mut Flags) -> (String, bool) {
     if input.next_if_eq(&'?').is_none() {
         return ("(".to_owned(), true);
     }
+
     let (mut kept, mut on) = (String::new(), true);
     while let Some(flag) = input.next_if(|flag| "idmsuxU-".contains(*flag)) {
         match flag {
@@ -71,6 +72,7 @@ fn group(input: &mut Input<'_>, flags: &mut Flags) -> (String, bool) {
         }
         kept.extend("imsx-".contains(flag).then_some(flag));
     }
+
     match (kept.trim_end_matches('-'), input.next_if_eq(&')')) {
         ("", Some(_)) => (String::new(), false),
         (kept, Some(_)) => (format!("(?{kept})"), false),
@@ -82,6 +84,7 @@ fn literal(character: char) -> String {
     format!(r"\x{{{:x}}}", u32::from(character))
 }
 
+/// Reads what follows a backslash, and returns its translation.
 fn escape(input: &mut Input<'_>, flags: Flags) -> String {
     let Some(letter) = input.next() else { return "\\".to_owned() };
     let class = |members: &str| format!("[{}{members}]", if letter.is_ascii_uppercase() { "^" } else { "" });

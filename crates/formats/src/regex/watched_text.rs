@@ -1,4 +1,5 @@
-//! Lets [`crate::interruption`] end a search. The limit on backtracking does not: each of its steps can scan the whole text.
+//! Lets [`crate::interruption`] end a search. The limit on backtracking does not bound a search's time, because each
+//! of its steps can scan the whole text.
 
 use fancy_regex::Input;
 

@@ -11,7 +11,7 @@ use crate::interruption;
 use crate::regex::Regex;
 
 pub(super) const KEYWORD: &str = "ottla:checkpoint";
-/// One subschema can compare a value with a long `enum`.
+/// The work announced per subschema. The figure is high, because one subschema can compare a value with a long `enum`.
 const STEPS_PER_SUBSCHEMA: usize = 1024;
 
 pub(super) struct Checkpoint;
@@ -61,7 +61,8 @@ pub(super) fn insert(schema: &mut Json, name_patterns: &mut BTreeSet<String>) {
     keywords.insert(KEYWORD.to_owned(), true.into());
 }
 
-/// Searches the names in a value as `jsonschema` will, which does that without a checkpoint.
+/// Matches the patterns against all member names in a value, as `jsonschema` will. The library has no checkpoint in
+/// those searches, so a slow one is interrupted here first.
 pub(super) fn rehearse_name_patterns(patterns: &[Regex], value: &Json) {
     for (name, member) in value.as_object().into_iter().flatten() {
         patterns.iter().for_each(|pattern| _ = pattern.try_match(name));

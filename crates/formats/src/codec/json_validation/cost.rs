@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 pub(super) const TOO_DEEP: &str = "its references are nested too deeply";
 /// The most subschemas that may apply, one within another, to a single value.
 const NESTING_MAX: usize = 200;
-/// The most nested subschemas in a whole validation. This keeps it within a thread's stack.
+/// The most nested subschemas in a whole validation. This limit keeps the validation within a thread's stack.
 const DEPTH_MAX: usize = 1000;
 /// Building an error may apply this many subschemas, and [`STEPS_PER_VALUE`] more for each nested value.
 const STEPS_BASE: usize = 100_000;
@@ -28,7 +28,7 @@ fn id(schema: &Json) -> Id {
 struct Edges {
     same_value: Vec<Id>,
     by_property: HashMap<String, Id>,
-    /// These may apply to any item or member.
+    /// The subschemas that may apply to any item or member.
     any_child: Vec<Id>,
 }
 
@@ -50,6 +50,7 @@ impl SchemaGraph {
             if graph.edges.contains_key(&id(schema)) {
                 continue;
             }
+
             let in_place = || subschemas(schema, &["not", "if", "then", "else", "allOf", "anyOf", "oneOf"]);
             let in_place = || in_place().chain(named(schema, &["dependencies", "dependentSchemas"]));
             let for_items = &["items", "prefixItems", "additionalItems", "unevaluatedItems", "contains"];
@@ -64,6 +65,8 @@ impl SchemaGraph {
                 by_property: properties.map(|(name, inner)| (name.clone(), id(inner))).collect(),
                 any_child: any_child().map(id).collect(),
             };
+
+            // The target of a reference applies to the same value.
             let targets = [
                 schema["$ref"].as_str().map(|target| resolver.lookup(target)),
                 schema["$dynamicRef"].as_str().map(|target| resolver.lookup_dynamic_ref(target)),
@@ -74,12 +77,16 @@ impl SchemaGraph {
                 edges.same_value.push(id(target.contents()));
                 pending.push(target.into_inner());
             }
+
+            // Visit the nested subschemas, each with the resolver of its own resource.
             for inner in in_place().chain(any_child()).chain(named(schema, &["properties"])) {
                 let draft = draft.detect(inner);
                 pending.push((inner, resolver.in_subresource(draft.create_resource_ref(inner))?, draft));
             }
+
             graph.edges.insert(id(schema), edges);
         }
+
         let mut lengths = HashMap::new();
         let longest = graph.edges.keys().try_fold(1, |longest: usize, schema| {
             Some(longest.max(graph.chain_length(*schema, &mut lengths, NESTING_MAX)?))

@@ -1,9 +1,9 @@
 //! Rewrites a schema and its references into the documents that `jsonschema` compiles.
 //!
-//! The schema registry matches a `$ref` to a reference by its literal name, which need not be a URI, so each
-//! document gets a URI here. A document that declares no known draft may use the keywords of any draft, so
-//! it is upgraded to 2020-12. So is one that violates its draft, which the registry accepts; the keywords that
-//! are invalid even then are ignored.
+//! The schema registry matches a `$ref` to a reference by its literal name, which need not be a URI, so each document
+//! gets a URI here. A document that declares no known draft may use the keywords of any draft, so it is upgraded to
+//! 2020-12. A document that violates its draft, which the registry accepts, is upgraded too; the keywords that are
+//! invalid even then are ignored.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -22,6 +22,7 @@ pub(super) fn normalize(root: &Json, named: &BTreeMap<String, Json>) -> Vec<(Str
         .map(|(name, index)| (&**name, format!("registry://schemas/{index}/")))
         .collect();
     let references = named.iter().map(|(name, document)| (&*uris[&**name], document));
+
     let mut ids = HashSet::new();
     let mut documents = Vec::new();
     for (uri, original) in [(ROOT, root)].into_iter().chain(references) {
@@ -36,6 +37,7 @@ pub(super) fn normalize(root: &Json, named: &BTreeMap<String, Json>) -> Vec<(Str
                 keywords.shift_remove(draft.id_keyword());
             }
         }
+
         rewrite(&mut document, &uris, draft == Draft::Unknown);
         if document.is_object() && jsonschema::meta::validate(&document).is_err() {
             rewrite(&mut document, &BTreeMap::new(), true);
@@ -47,6 +49,7 @@ pub(super) fn normalize(root: &Json, named: &BTreeMap<String, Json>) -> Vec<(Str
     documents
 }
 
+/// Points each `$ref` at its document's URI. With `upgrades`, also replaces the forms of earlier drafts.
 fn rewrite(schema: &mut Json, uris: &BTreeMap<&str, String>, upgrades: bool) {
     let keywords = match schema {
         Json::Array(schemas) => return schemas.iter_mut().for_each(|inner| rewrite(inner, uris, upgrades)),
@@ -56,10 +59,11 @@ fn rewrite(schema: &mut Json, uris: &BTreeMap<&str, String>, upgrades: bool) {
     if upgrades {
         upgrade(keywords);
     }
-    // `jsonschema` would assert these in drafts 6 and 7.
+    // These keywords are removed, because `jsonschema` would assert them in drafts 6 and 7.
     keywords.retain(|name, value| {
         !(value.is_string() && matches!(&**name, "contentEncoding" | "contentMediaType"))
     });
+
     for (name, value) in keywords {
         match (name.as_str(), value) {
             ("$ref", Json::String(target)) => *target = reference_uri(target, uris),
@@ -75,7 +79,8 @@ fn rewrite(schema: &mut Json, uris: &BTreeMap<&str, String>, upgrades: bool) {
     }
 }
 
-/// Works from the inside out, so that a mistake costs only the keyword that has it.
+/// Removes the keywords that violate draft 2020-12. Works from the inside out, so that a mistake costs only the
+/// keyword that has it.
 fn remove_invalid_keywords(schema: &mut Json) {
     let keywords = match schema {
         Json::Array(schemas) => return schemas.iter_mut().for_each(remove_invalid_keywords),
@@ -105,6 +110,7 @@ fn remove_invalid_keywords(schema: &mut Json) {
             }
             (_, inner) => remove_invalid_keywords(inner),
         }
+
         let alone = Json::from_iter([("$schema", DRAFT_2020_12.into()), (name.as_str(), value.clone())]);
         let is_valid = jsonschema::meta::validate(&alone).is_ok();
         if !is_valid {

@@ -20,7 +20,7 @@ pub struct Found {
     pub(super) second: Option<u32>,
     pub(super) nanos: Option<u32>,
     zone: Option<Zone>,
-    /// Where the zone's abbreviation is that of standard time.
+    /// The region whose standard time the zone's abbreviation names, such as America/Los_Angeles for PST.
     region: Option<Zone>,
 }
 
@@ -55,6 +55,8 @@ impl FieldReader for Found {
             }
             _ => {}
         }
+
+        // All other fields are numbers.
         let digits = text.bytes().take_while(u8::is_ascii_digit).count();
         if letter == 'S' {
             let length = digits.min(count);
@@ -65,13 +67,15 @@ impl FieldReader for Found {
             self.nanos = Some(padded.get(..9)?.parse().ok()?);
             return Some(&text[length..]);
         }
+
         // One letter takes all digits, two letters take two.
-        let most = if fixed || count == 2 { count } else { 9 };
-        let length = digits.min(most);
+        let digits_max = if fixed || count == 2 { count } else { 9 };
+        let length = digits.min(digits_max);
         if length < count && count > 1 {
             return None;
         }
         let number: u32 = text.get(..length)?.parse().ok()?;
+
         match letter {
             'y' | 'u' | 'Y' if count == 2 => self.year = Some(2000 + number as i32),
             'y' | 'u' | 'Y' => self.year = Some(i32::try_from(number).ok()?),

@@ -13,6 +13,7 @@ pub fn timestamp(text: &str) -> Result<i64, TimeError> {
             "Failed to parse timestamp '{text}': use the form yyyy-MM-dd'T'HH:mm:ss.SSS[+hhmm]"
         ))
     };
+
     let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, ""));
     let zone_at = time.find(['+', '-', 'Z', 'z']).unwrap_or(time.len());
     let (time, zone_text) = time.split_at(zone_at);
@@ -24,6 +25,7 @@ pub fn timestamp(text: &str) -> Result<i64, TimeError> {
     } else {
         time_of_day(time).map_err(|_| wrong())?
     };
+
     let local = i64::from(self::date(date).map_err(|_| wrong())?) * DAY + i64::from(millis);
     Ok(zone.at_local(local))
 }
@@ -39,6 +41,7 @@ pub fn date(text: &str) -> Result<i32, TimeError> {
         }
         Some(_) => Err(wrong()),
     };
+
     let (year, month, day) = (number(4)?.ok_or_else(wrong)?, number(2)?, number(2)?);
     let mut found = Found::default();
     (found.year, found.month, found.day) = (Some(year as i32), month, day);
@@ -57,6 +60,7 @@ pub fn time_of_day(text: &str) -> Result<i32, TimeError> {
         let number = Some(part.parse::<u32>().map_err(|_| wrong())?);
         *[&mut found.hour, &mut found.minute, &mut found.second][index] = number;
     }
+
     if !fraction.is_empty() {
         Loss::Fraction.note_if(fraction.trim_end_matches('0').len() > 3);
         let padded = format!("{fraction:0<9}");

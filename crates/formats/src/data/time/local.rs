@@ -37,7 +37,7 @@ pub(super) struct LocalTime {
     days: i64,
     /// Milliseconds since midnight.
     millis: i64,
-    /// 0 is 1 BC.
+    /// The year, where 0 is 1 BC.
     pub(super) year: i64,
     date: Date,
 }
@@ -83,7 +83,7 @@ impl LocalTime {
             'A' => self.millis,
             'n' => self.millis % 1000 * 1_000_000,
             'N' => self.millis * 1_000_000,
-            // `S`
+            // The remaining letter is `S`, the milliseconds of the second.
             _ => self.millis % 1000,
         }
     }

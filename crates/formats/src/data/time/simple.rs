@@ -59,6 +59,7 @@ impl SimplePattern {
         let mut fields = SimpleFields::new(subsecond);
         fields.read_parts(&self.0, text).filter(|rest| !whole || rest.is_empty())?;
         let resolved = fields.resolve(century_start)?;
+
         if let Some(letter) = resolved.stray_field {
             if whole && !matches!(letter, 'E' | 'a') {
                 return None;

@@ -46,6 +46,7 @@ impl FieldReader for SimpleFields {
                 .or_else(abbreviated)
                 .map(|(index, rest)| (first + i64::from(index), rest))
         };
+
         let (value, rest) = match letter {
             'G' => name(&["BC", "AD"], 0)?,
             'M' | 'L' if count >= 3 => name(&MONTHS, 1)?,
@@ -72,6 +73,8 @@ impl FieldReader for SimpleFields {
                 }
             }
         };
+
+        // A field replaces an earlier one with the same letter or a synonym.
         let group = SYNONYMS.into_iter().find(|group| group.contains(letter)).unwrap_or_default();
         self.values.retain(|(earlier, _)| *earlier != letter && !group.contains(*earlier));
         self.values.push((letter, value));
@@ -84,6 +87,7 @@ fn read_zone(text: &str, is_before_digits: bool) -> Option<(i64, &str)> {
     if let Some(rest) = strip_ignoring_case(text, "GMT") {
         return if rest.starts_with(['+', '-']) { read_offset(rest, 1, Some(":")) } else { Some((0, rest)) };
     }
+
     let named = |length| {
         let (name, rest) = text.split_at_checked(length)?;
         let seconds = match name.to_ascii_uppercase().as_str() {
@@ -99,6 +103,7 @@ fn read_zone(text: &str, is_before_digits: bool) -> Option<(i64, &str)> {
         Some((seconds.into(), rest))
     };
     let long_name = || Some((0, strip_ignoring_case(text, UTC_LONG_NAME)?));
+
     // A single `X` has no minutes, so adjacent digits belong to the next field.
     let separators: &[&str] = if is_before_digits { &[":"] } else { &[":", ""] };
     let offset = separators.iter().find_map(|separator| read_offset(text, 2, Some(separator)));
@@ -142,6 +147,7 @@ impl SimpleFields {
         if self.position("w") == 0 && self.position("MLdDWF") > 0 {
             self.values.iter_mut().filter(|(letter, _)| *letter == 'Y').for_each(|(letter, _)| *letter = 'y');
         }
+
         if self.is_short_year {
             let (start, index) = (century_start(), self.position("yY") - 1);
             let first_year = Date::from_millis(start)?.year();
@@ -151,6 +157,8 @@ impl SimpleFields {
                 self.values[index].1 += 100;
             }
         }
+
+        // Compute the time, and then check each field against it, which also refuses values that are out of range.
         let local = self.local()?;
         let time = LocalTime::new(local, Dialect::Simple)?;
         let mut stray_field = None;
@@ -197,6 +205,7 @@ impl SimpleFields {
         let is_24_hour = self.position("Hk") > self.pair_position("hK", "a");
         let hour = if is_24_hour { get("Hk") } else { get("hK") + 12 * get("a") };
         let time = ((hour * 60 + get("m")) * 60 + get("s")) * 1000 + get("S");
+
         let year = self.get("yY").unwrap_or(1970);
         // A week year is already signed.
         let year = if self.get("G") == Some(0) && !self.has_week_year() { 1 - year } else { year };
@@ -241,7 +250,8 @@ impl SimpleFields {
         if self.has_week_year() {
             return 'w';
         }
-        // A week field ranks with the weekday if that comes later. Its own position breaks the tie.
+        // A week field takes the position of the weekday if that comes later. The week field's own position breaks a
+        // tie.
         let week = |letter| (self.pair_position(letter, "Eu"), self.position(letter));
         let alone = |letter| (self.position(letter), 0);
         let latest = |ranks: &[((usize, usize), char)]| {

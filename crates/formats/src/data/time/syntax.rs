@@ -29,6 +29,7 @@ pub(super) fn split(pattern: &str, dialect: Dialect) -> Result<Vec<Part>, TimeEr
     section(&mut pattern.chars().peekable(), dialect, false)
 }
 
+/// Reads parts up to the end of the pattern, or with `is_optional` up to the closing bracket.
 fn section(input: &mut Input<'_>, dialect: Dialect, is_optional: bool) -> Result<Vec<Part>, TimeError> {
     let mut parts = Vec::new();
     while let Some(next) = input.next() {

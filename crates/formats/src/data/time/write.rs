@@ -50,6 +50,8 @@ impl Writer<'_> {
                 }
                 Part::Field(letter, count) => self.write_field(out, *letter, *count),
             }
+
+            // Pad the part with spaces to the width of a preceding `Pad`.
             out.insert_str(start, &" ".repeat(std::mem::take(&mut width).saturating_sub(out.len() - start)));
         }
         Ok(())
@@ -74,7 +76,7 @@ impl Writer<'_> {
             ('Q' | 'q', 3) => out.push_str(&format!("Q{value}")),
             ('Q' | 'q', 4) => out.push_str(&format!("{} quarter", ["1st", "2nd", "3rd", "4th"][index - 1])),
             ('Q' | 'q', 5) | ('g', _) => write_number(out, value, 1),
-            // A fraction of a second, whereas in `SimpleDateFormat` it is a number of milliseconds.
+            // Here `S` is a fraction of a second, whereas in `SimpleDateFormat` it is a number of milliseconds.
             ('S', _) if !is_simple => out.push_str(&format!("{:0<count$.count$}", format!("{value:03}"))),
             ('Y', 2) if is_simple && value < 0 => out.push_str(&format!("-{:02}", -value % 100)),
             ('y' | 'Y' | 'u', 2) => write_number(out, value.abs() % 100, 2),
