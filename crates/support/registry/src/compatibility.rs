@@ -42,6 +42,7 @@ impl Level {
         if self.is_transitive() { older } else { &older[older.len().saturating_sub(1)..] }
     }
 
+    /// Returns whether the level checks backward compatibility, and whether it checks forward compatibility.
     fn directions(self) -> (bool, bool) {
         match self {
             Self::None => (false, false),

@@ -10,6 +10,10 @@
 //!
 //! Invariant: a response reports only durable state. A schema's id is returned after its record is
 //! acknowledged and read back.
+//!
+//! To read the source, begin with `topic_records`, the stored format, and `registry`, the state that those records
+//! build. `schemas_topic` connects the state to the topic, and `rest` serves it. `compatibility` compares two schemas,
+//! and `validation` checks record batches for brokers.
 
 mod compatibility;
 mod error;

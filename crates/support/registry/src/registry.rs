@@ -38,7 +38,7 @@ pub struct Registered {
     pub id: i32,
     /// The schema.
     pub definition: Arc<Definition>,
-    /// Whether it is soft-deleted, and so listed only on request.
+    /// Whether the version is soft-deleted, and so listed only on request.
     pub(crate) deleted: bool,
     pub(crate) contract: Contract,
 }
@@ -56,9 +56,9 @@ pub(crate) struct Stored {
     pub(crate) definition: Arc<Definition>,
     pub(crate) contract: Contract,
     pub(crate) guid: String,
-    /// What all spellings of the schema share, computed on first use.
+    /// A text that all spellings of the schema share, computed on first use.
     identity: OnceLock<Option<String>>,
-    /// Set when data is first checked against it.
+    /// The compiled schema, which is set when data is first checked against this schema.
     pub(crate) compiled: OnceLock<Arc<CompiledSchema>>,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct Stored {
 pub struct Registry {
     pub(crate) default_level: Level,
     pub(crate) subjects: BTreeMap<String, BTreeMap<i32, Registered>>,
-    /// By id and context. New ids are unique across contexts; imported ones need not be.
+    /// The schemas, by id and context. New ids are unique across contexts; imported ones need not be.
     schemas: BTreeMap<(i32, String), Stored>,
     configs: BTreeMap<Option<String>, ConfigValue>,
     modes: BTreeMap<Option<String>, Mode>,
@@ -104,12 +104,14 @@ impl Registry {
                 if versions.is_empty() {
                     self.subjects.remove(&subject);
                 }
+
+                // A schema is removed with the last version in its context that has its id.
                 let context = split(&subject).0;
                 if let Some(Registered { id, .. }) = removed
                     && !self
                         .everything(true)
                         .iter()
-                        .any(|one| one.id == id && split(&one.subject).0 == context)
+                        .any(|registered| registered.id == id && split(&registered.subject).0 == context)
                 {
                     self.schemas.remove(&(id, context.to_owned()));
                 }
@@ -124,6 +126,7 @@ impl Registry {
                     identity: OnceLock::new(),
                     compiled: OnceLock::new(),
                 };
+
                 self.schemas.insert((id, split(&subject).0.to_owned()), stored);
                 self.ids.highest = self.ids.highest.max(id);
                 let registered =
@@ -143,11 +146,11 @@ impl Registry {
                 let DeleteValue { version, .. } = serde_json::from_str(value)?;
                 let versions =
                     self.subjects.get_mut(&subject).into_iter().flat_map(|all| all.range_mut(..=version));
-                versions.for_each(|(_, one)| one.deleted = true);
+                versions.for_each(|(_, registered)| registered.deleted = true);
             }
             (Key::ClearSubject { subject, .. }, _) => {
                 if let Some(versions) = self.subjects.get_mut(&subject) {
-                    versions.retain(|_, one| !one.deleted);
+                    versions.retain(|_, registered| !registered.deleted);
                 }
                 self.subjects.retain(|_, versions| !versions.is_empty());
             }
@@ -159,16 +162,16 @@ impl Registry {
 
     pub(crate) fn versions(&self, subject: &str, with_deleted: bool) -> Vec<&Registered> {
         let all = self.subjects.get(subject).into_iter().flat_map(BTreeMap::values);
-        all.filter(|one| with_deleted || !one.deleted).collect()
+        all.filter(|registered| with_deleted || !registered.deleted).collect()
     }
 
     /// All versions of all subjects, in their order.
     pub(crate) fn everything(&self, with_deleted: bool) -> Vec<&Registered> {
         let all = self.subjects.values().flat_map(BTreeMap::values);
-        all.filter(|one| with_deleted || !one.deleted).collect()
+        all.filter(|registered| with_deleted || !registered.deleted).collect()
     }
 
-    /// The versions of a subject.
+    /// Returns the versions of a subject, or the error that says why it has none.
     pub(crate) fn all(&self, subject: &str, with_deleted: bool) -> Result<Vec<&Registered>> {
         let found = self.versions(subject, with_deleted);
         match (found.is_empty(), self.subjects.contains_key(subject)) {
@@ -188,9 +191,10 @@ impl Registry {
         }
         match version {
             Version::Latest => Ok(all[all.len() - 1]),
-            Version::Number(number) => {
-                all.into_iter().find(|one| one.version == number).ok_or_else(|| no_version(number))
-            }
+            Version::Number(number) => all
+                .into_iter()
+                .find(|registered| registered.version == number)
+                .ok_or_else(|| no_version(number)),
         }
     }
 
@@ -216,8 +220,9 @@ impl Registry {
     pub fn subjects_of(&self, id: i32) -> Vec<String> {
         let context = self.stored(id, "").ok().map(|(context, _)| context);
         let all = self.everything(true).into_iter();
-        let found = all.filter(|one| one.id == id && Some(split(&one.subject).0) == context);
-        found.map(|one| one.subject.clone()).collect()
+        let found =
+            all.filter(|registered| registered.id == id && Some(split(&registered.subject).0) == context);
+        found.map(|registered| registered.subject.clone()).collect()
     }
 
     /// The schema with this id in the context of `subject`, and that context. An unqualified subject falls back to other contexts.
@@ -259,7 +264,7 @@ impl Registry {
     /// # Errors
     /// If it is not registered there.
     pub fn id_of(&self, subject: &str, definition: &Definition) -> Result<i32> {
-        self.find(subject, &definition.into(), false).map(|one| one.id)
+        self.find(subject, &definition.into(), false).map(|registered| registered.id)
     }
 
     /// Sets the compatibility level of a subject or of the registry, in memory only.
@@ -277,7 +282,7 @@ impl Registry {
     pub fn add(&mut self, subject: &str, definition: &Definition, id: Option<i32>) -> Result<i32> {
         let (value, changes) = match id {
             Some(id) => {
-                let version = self.versions(subject, true).last().map_or(1, |one| one.version + 1);
+                let version = self.versions(subject, true).last().map_or(1, |latest| latest.version + 1);
                 let definition = definition.canonical()?;
                 let value = SchemaValue {
                     subject: subject.to_owned(),
@@ -293,6 +298,7 @@ impl Registry {
             }
             None => self.register(subject, &definition.into())?,
         };
+
         for Change { key, value } in changes {
             self.apply(key, value.as_deref()).map_err(Error::backend)?;
         }

@@ -15,7 +15,7 @@ use http_server::{Caller, Denied, Operation, budget_json_body};
 
 use crate::schemas_topic::SchemaRegistry;
 
-/// Twice the largest schema, whose text may have indentation.
+/// The maximum size of a request: twice the largest schema, whose text may have indentation.
 const REQUEST_MAX: usize = 2 << 20;
 
 /// All routes.
@@ -58,11 +58,12 @@ pub fn router(registry: SchemaRegistry) -> Router {
         .method_not_allowed_fallback(responses::no_such_method)
         .layer(axum::middleware::from_fn_with_state(REQUEST_MAX, budget_json_body))
         .with_state(registry.clone());
+
     // The outer router lets the path be rewritten before it is matched.
     Router::new()
         .fallback_service(routes)
         .layer(axum::middleware::map_request(request::rewrite))
-        // Brokers call this for each batch. It needs none of the layers.
+        // Brokers call this route for each batch. The route needs none of the layers.
         .route("/topics/{topic}/validate", post(validate::batch))
         .with_state(registry)
 }

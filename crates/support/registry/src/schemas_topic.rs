@@ -10,7 +10,7 @@ use crate::registry::Registry;
 use crate::topic_records::{Change, Key};
 use crate::{Entry, Journal, JournalOptions, Shared};
 
-/// A producer's limit of 1 MiB, less the overhead of a batch.
+/// The maximum size of a record: a producer's limit of 1 MiB, less the overhead of a batch.
 const RECORD_MAX: usize = (1 << 20) - 128;
 const SCHEMA_TOO_LARGE: u32 = 42209;
 /// Kafka's error code.
@@ -55,16 +55,18 @@ impl SchemaRegistry {
                  Restore it, or start without schemas: ottla topic create {topic} --partitions 1 --config cleanup.policy=compact"
             )));
         }
+
         let state = Shared::<Registry>::default();
-        let told = state.clone();
+        let replayed_state = state.clone();
         let replay = move |offset: i64, key: &Bytes, value: Option<&Bytes>| {
             let text = value.map(|value| String::from_utf8_lossy(value));
-            let applied =
-                serde_json::from_slice::<Key>(key).and_then(|key| told.write().apply(key, text.as_deref()));
+            let applied = serde_json::from_slice::<Key>(key)
+                .and_then(|key| replayed_state.write().apply(key, text.as_deref()));
             if let Err(error) = applied {
                 tracing::warn!(offset, %error, "skipping a malformed record of the schemas topic");
             }
         };
+
         let mark = (r#"{"keytype":"NOOP","magic":0}"#.into(), "{}".into());
         let options = options.map(|Options { client, topic, replication_factor }| JournalOptions {
             client,
@@ -83,20 +85,20 @@ impl SchemaRegistry {
     }
 
     /// Reads the current in-memory state.
-    pub fn read<T>(&self, ask: impl FnOnce(&Registry) -> T) -> T {
-        ask(&self.state.read())
+    pub fn read<T>(&self, query: impl FnOnce(&Registry) -> T) -> T {
+        query(&self.state.read())
     }
 
     /// Like [`Self::read`], but catches up with the topic and retries if something is not found.
     ///
     /// # Errors
-    /// Those of `ask`.
-    pub async fn read_soon<T>(&self, ask: impl Fn(&Registry) -> Result<T>) -> Result<T> {
-        match self.read(&ask) {
+    /// Those of `query`.
+    pub async fn read_soon<T>(&self, query: impl Fn(&Registry) -> Result<T>) -> Result<T> {
+        match self.read(&query) {
             Err(error) if error.status() == 404 => {
                 // A client skips a record whose schema is not found, so a stale replica must not report that.
                 self.catch_up().await?;
-                self.read(&ask)
+                self.read(&query)
             }
             other => other,
         }
@@ -163,7 +165,7 @@ fn entry(Change { key, value }: Change) -> Result<Entry> {
     Ok((key.into(), value.map(Bytes::from)))
 }
 
-/// Tells a record that the topic refuses from a failure of the cluster, which is worth a retry.
+/// Distinguishes a record that the topic refuses from a failure of the cluster, which is worth a retry.
 struct WriteError(Error);
 
 impl From<client::Error> for WriteError {

@@ -9,7 +9,7 @@ pub(crate) fn split(subject: &str) -> (&str, &str) {
     (if context == "." { "" } else { context }, name)
 }
 
-/// The stored spelling of a subject. One that names no context gets `context`.
+/// Returns the stored spelling of a subject. A subject that names no context gets `context`.
 pub(crate) fn qualified(context: &str, subject: &str) -> String {
     match if subject.starts_with(":.") { split(subject) } else { (context, subject) } {
         ("" | ".", name) => name.to_owned(),

@@ -44,13 +44,14 @@ pub(crate) struct SchemaValue {
     pub(crate) deleted: bool,
 }
 
-/// Keeps ids from being reused once permanently deleted schemas are compacted away. Other registries skip `NOOP` records.
+/// The `NOOP` record with the highest id so far, which keeps ids from being reused once permanently deleted schemas
+/// are compacted away. Other registries skip `NOOP` records.
 pub(crate) const LAST_ID: &str = "__ottla_last_id";
 /// The `NOOP` record with the id at which allocation continues after the highest possible one was used.
 pub(crate) const NEXT_ID: &str = "__ottla_next_id";
 /// The `NOOP` record with the id of the last restore after which ids were skipped.
 pub(crate) const RESTORE: &str = "__ottla_restore";
-/// The same for the failover of a cluster mirror.
+/// The `NOOP` record with the id of the last failover of a cluster mirror after which ids were skipped.
 pub(crate) const FAILOVER: &str = "__ottla_failover";
 /// Followed by an id, the `NOOP` record that keeps the id of a permanently deleted version.
 pub(crate) const RETIRED_ID: &str = "__ottla_retired_id_";
@@ -94,7 +95,7 @@ pub(crate) enum Mode {
     Import,
 }
 
-/// A record to write. Without a value it is a tombstone.
+/// A record to write. A record without a value is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
     pub(crate) key: Key,

@@ -32,7 +32,7 @@ pub(crate) const BATCH_BYTES_MAX: usize = 64 << 20;
 const LIGHT_BATCH_BYTES_MAX: usize = 256 << 10;
 const BAD_RECORDS_MAX: usize = 1000;
 const REASON_BYTES_MAX: usize = 400;
-/// The broker waits a little longer.
+/// How long a check may take. The broker waits a little longer.
 const DURATION_MAX: Duration = Duration::from_secs(4);
 /// A record that has taken this long when the time is up is refused. Otherwise the batch may be sent again.
 const RECORD_DURATION_MAX: Duration = Duration::from_secs(3);
@@ -77,19 +77,20 @@ enum Fault {
     InvalidBody,
 }
 
-/// Handing a thread's tasks to another costs more than checking a small batch of Avro or Protobuf.
+/// Where a check runs. Handing a worker's tasks to another thread costs more than checking a small batch of Avro or
+/// Protobuf.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Effort {
-    /// On a worker of the runtime.
+    /// On a worker of the runtime, for small batches.
     Light,
-    /// Any size, and JSON Schema, whose patterns can take long.
+    /// Off the runtime's workers, for batches of any size and for JSON Schema, whose patterns can take long.
     Heavy,
 }
 
 /// How a [`Scan`] has ended.
 enum Scanned {
     Verdict(Verdict),
-    /// It needs more [`Effort`] than it had.
+    /// The batch needs more [`Effort`] than the scan had.
     TooHeavy,
     /// The deadline has passed, after so long in the record with this index.
     OutOfTime {
@@ -116,7 +117,7 @@ impl Scanned {
 enum Objection {
     Invalid(Fault, String),
     OutOfTime,
-    /// It needs [`Effort::Heavy`].
+    /// The record needs [`Effort::Heavy`].
     TooHeavy,
     NoVerdict(Error),
 }
@@ -128,17 +129,20 @@ impl From<Error> for Objection {
 }
 
 impl BatchCheck<'_> {
-    /// A refusal reflects all registrations that completed before the call, on any instance.
+    /// Checks the batch. A refusal reflects all registrations that completed before the call, on any instance.
     pub(crate) async fn run(&self) -> Result<Verdict> {
         let deadline = Instant::now() + DURATION_MAX;
         let verdict = self.on_current_state(deadline).await?;
         if !matches!(verdict, Verdict::Invalid { .. }) || deadline <= Instant::now() {
             return Ok(verdict);
         }
+
+        // The schema may have been registered on another instance, so catch up with the topic and check again.
         self.registry.catch_up().await?;
         self.on_current_state(deadline).await
     }
 
+    /// Checks the batch against the schemas that this instance knows now.
     async fn on_current_state(&self, deadline: Instant) -> Result<Verdict> {
         let scan =
             |effort, time_limit| Scan { check: self, effort, time_limit, known: BTreeMap::new() }.run();
@@ -147,6 +151,8 @@ impl BatchCheck<'_> {
         {
             return Ok(verdict);
         }
+
+        // A heavy check starts in the quick lane. If its time there runs out, it starts again in the slow lane.
         let of_topic = permits::of_topic(self.topic);
         let _of_topic = acquire(&of_topic, deadline).await?;
         let quick = acquire(&permits::QUICK_LANE, deadline).await?;
@@ -156,6 +162,7 @@ impl BatchCheck<'_> {
             let _slow = acquire(&permits::SLOW_LANE, deadline).await?;
             scanned = off_workers(|| scan(Effort::Heavy, TimeLimit::until(deadline)))?.after(&scanned);
         }
+
         match scanned {
             Scanned::Verdict(verdict) => Ok(verdict),
             Scanned::TooHeavy => Ok(Verdict::TooLarge),
@@ -172,7 +179,8 @@ impl BatchCheck<'_> {
     }
 }
 
-/// It has a code of its own, because it is no failure of the registry.
+/// Returns the error for a check that ran out of time. The error has a code of its own, because the registry has not
+/// failed.
 fn too_long() -> Error {
     Error::new(50090, "Checking the batch takes too long.")
 }
@@ -203,6 +211,7 @@ impl Scan<'_> {
                 Err(RecordsError::Decompress(DecompressError::TooLarge(_))) => return Ok(Scanned::TooHeavy),
                 Err(_) => return Ok(Scanned::Verdict(Verdict::Unreadable)),
             };
+
         let mut bad_records = Vec::new();
         let mut omitted = 0;
         for (index, record) in records.enumerate() {
@@ -225,6 +234,7 @@ impl Scan<'_> {
                 Err(Objection::NoVerdict(error)) => return Err(error),
             }
         }
+
         Ok(Scanned::Verdict(if bad_records.is_empty() {
             Verdict::Valid
         } else {
@@ -232,6 +242,7 @@ impl Scan<'_> {
         }))
     }
 
+    /// Checks a record's key or value, unless that part is null or has no strategy.
     fn part(&mut self, record: &Record, part: Part) -> Result<(), Objection> {
         let (strategy, data) = match part {
             Part::Key => (self.check.key, &record.key),
@@ -253,6 +264,7 @@ impl Scan<'_> {
             let rule = SubjectRule { caller: self.check.caller, topic: self.check.topic, part, strategy };
             self.known.insert(key, self.check.registry.read(|registry| rule.find(registry, frame))?);
         }
+
         let Expected { schema, id, subject, .. } = &self.known[&key];
         if schema.is_json() && self.effort == Effort::Light {
             return Err(Objection::TooHeavy);

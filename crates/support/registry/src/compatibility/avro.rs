@@ -8,6 +8,8 @@ use apache_avro::error::CompatibilityError;
 use apache_avro::schema::{Aliases, Name, RecordSchema, SchemaKind, UnionSchema};
 use apache_avro::schema_compatibility::{Compatibility, SchemaCompatibility};
 
+/// Returns the reasons why `reader` cannot read data written with `writer`. The writer's types are first renamed by
+/// the reader's aliases.
 pub(super) fn reads(reader: &Schema, writer: &Schema) -> Vec<String> {
     let mut names = Names::new();
     collect(reader, &mut names);
@@ -101,8 +103,8 @@ fn collect(schema: &Schema, names: &mut Names) {
             named(&record.name, &record.aliases);
             record.fields.iter().for_each(|field| collect(&field.schema, names));
         }
-        Schema::Enum(one) => named(&one.name, &one.aliases),
-        Schema::Fixed(one) => named(&one.name, &one.aliases),
+        Schema::Enum(definition) => named(&definition.name, &definition.aliases),
+        Schema::Fixed(definition) => named(&definition.name, &definition.aliases),
         Schema::Array(array) => collect(&array.items, names),
         Schema::Map(map) => collect(&map.types, names),
         Schema::Union(union) => union.variants().iter().for_each(|variant| collect(variant, names)),
@@ -123,8 +125,8 @@ fn renamed(schema: &Schema, names: &Names) -> Schema {
             rename(&mut record.name);
             record.fields.iter_mut().for_each(|field| field.schema = renamed(&field.schema, names));
         }
-        Schema::Enum(one) => rename(&mut one.name),
-        Schema::Fixed(one) => rename(&mut one.name),
+        Schema::Enum(definition) => rename(&mut definition.name),
+        Schema::Fixed(definition) => rename(&mut definition.name),
         Schema::Ref { name } => rename(name),
         Schema::Array(array) => *array.items = renamed(&array.items, names),
         Schema::Map(map) => *map.types = renamed(&map.types, names),

@@ -17,7 +17,8 @@ type Roots<'a> = (Document<'a>, Document<'a>, &'a Progress);
 
 #[derive(Default)]
 struct Progress {
-    /// The first problem of each pair that was reached through `$ref`. A pair in progress has none, which ends recursion.
+    /// The first problem of each pair of subschemas that was reached through `$ref`. A pair that is still being
+    /// compared has none, which ends a recursion.
     pairs: RefCell<HashMap<[String; 2], Option<String>>>,
     steps: Cell<usize>,
 }
@@ -25,6 +26,7 @@ struct Progress {
 const DEPTH_MAX: usize = 200;
 const STEPS_MAX: usize = 200_000;
 
+/// Returns the reasons why `reader` may refuse a value that `writer` accepts.
 pub(super) fn reads(reader: Document<'_>, writer: Document<'_>) -> Vec<String> {
     let (mut problems, progress) = (Vec::new(), Progress::default());
     compare(reader.0, writer.0, "#/", (reader, writer, &progress), 0, &mut problems);
@@ -34,6 +36,7 @@ pub(super) fn reads(reader: Document<'_>, writer: Document<'_>) -> Vec<String> {
     problems
 }
 
+/// Returns the target of a schema's `$ref`, and the document that contains the target.
 fn resolved<'a>(schema: &Json, (root, named): Document<'a>) -> Option<(&'a Json, Document<'a>)> {
     let target = schema["$ref"].as_str()?;
     let (name, pointer) = target.split_once('#').unwrap_or((target, ""));
@@ -41,6 +44,8 @@ fn resolved<'a>(schema: &Json, (root, named): Document<'a>) -> Option<(&'a Json,
     Some((root.pointer(pointer)?, (root, named)))
 }
 
+/// Compares two subschemas, following their references. Each pair that is reached through a reference is compared
+/// once.
 fn compare(
     reader: &Json,
     writer: &Json,
@@ -54,17 +59,20 @@ fn compare(
     if progress.steps.get() > STEPS_MAX {
         return;
     }
+
     let (new, old) = (resolved(reader, roots.0), resolved(writer, roots.1));
     if new.is_none() && old.is_none() {
         return compare_keywords(reader, writer, path, roots, depth, problems);
     }
+
     let pair = [(reader, roots.0), (writer, roots.1)].map(|(schema, (root, _))| format!("{root:p}{schema}"));
     if let Some(known) = progress.pairs.borrow().get(&pair) {
         return problems.extend(known.clone());
     }
+
     progress.pairs.borrow_mut().insert(pair.clone(), None);
-    let (new, old, before) =
-        (new.unwrap_or((reader, roots.0)), old.unwrap_or((writer, roots.1)), problems.len());
+    let (new, old) = (new.unwrap_or((reader, roots.0)), old.unwrap_or((writer, roots.1)));
+    let before = problems.len();
     compare(new.0, old.0, path, (new.1, old.1, progress), depth + 1, problems);
     progress.pairs.borrow_mut().insert(pair, problems.get(before).cloned());
 }
@@ -81,7 +89,7 @@ fn references(schema: &Json) -> Vec<&Json> {
 
 fn types(schema: &Map<String, Json>) -> Option<Vec<&str>> {
     match schema.get("type")? {
-        Json::String(one) => Some(vec![one]),
+        Json::String(name) => Some(vec![name]),
         Json::Array(all) => Some(all.iter().filter_map(Json::as_str).collect()),
         _ => None,
     }
@@ -96,12 +104,13 @@ fn is_open(schema: &Json) -> bool {
     schema == &Json::Bool(true) || schema.as_object().is_some_and(Map::is_empty)
 }
 
-/// Keywords whose number may only grow, or only shrink.
+/// The keywords with an upper bound, which may only grow, and those with a lower bound, which may only shrink.
 const UPPER: &[&str] =
     &["maximum", "exclusiveMaximum", "maxLength", "maxItems", "maxContains", "maxProperties"];
 const LOWER: &[&str] =
     &["minimum", "exclusiveMinimum", "minLength", "minItems", "minContains", "minProperties"];
 
+/// Compares the keywords of two subschemas, after their references have been followed.
 fn compare_keywords(
     reader: &Json,
     writer: &Json,
@@ -120,6 +129,7 @@ fn compare_keywords(
     if is_open(reader) || writer == &Json::Bool(false) {
         return;
     }
+
     let mut problem = |what: &str| problems.push(format!("{what} at {path}"));
     let (Json::Object(new), Json::Object(old)) = (reader, writer) else { return problem("TYPE_NARROWED") };
     match (types(new), types(old)) {
@@ -132,6 +142,8 @@ fn compare_keywords(
         (Some(_), None) if combined(old).is_none() => return problem("TYPE_CHANGED"),
         _ => {}
     }
+
+    // Bounds on numbers, lengths and counts.
     for keyword in UPPER.iter().chain(LOWER) {
         let sign = if UPPER.contains(keyword) { 1.0 } else { -1.0 };
         let number = |schema: &Map<String, Json>| {
@@ -148,6 +160,8 @@ fn compare_keywords(
         (Some(_), None) => problem("multipleOf ADDED"),
         _ => {}
     }
+
+    // Constraints on the values themselves.
     for keyword in ["pattern", "const"] {
         if new.get(keyword).is_some_and(|new| old.get(keyword) != Some(new)) {
             problem(&format!("{keyword} CHANGED"));
@@ -157,7 +171,7 @@ fn compare_keywords(
         let fits = old
             .get("enum")
             .and_then(Json::as_array)
-            .is_some_and(|old| old.iter().all(|one| symbols.contains(one)));
+            .is_some_and(|old| old.iter().all(|value| symbols.contains(value)));
         if !fits {
             problem("ENUM_ARRAY_NARROWED");
         }
@@ -166,6 +180,8 @@ fn compare_keywords(
     {
         problem("UNIQUE_ITEMS_ADDED");
     }
+
+    // `not` reverses the direction: the reader may exclude only values that the writer also excluded.
     match (new.get("not"), old.get("not")) {
         (Some(_), None) => problem("NOT_ADDED"),
         (Some(new), Some(old)) => {
@@ -177,10 +193,12 @@ fn compare_keywords(
         }
         _ => {}
     }
+
     content::compare(new, old, path, roots, depth, problems);
     combinations(new, old, path, roots, depth, problems);
 }
 
+/// Returns the keyword and the subschemas of a schema that combines others.
 fn combined(schema: &Map<String, Json>) -> Option<(&'static str, &Vec<Json>)> {
     ["anyOf", "oneOf", "allOf"]
         .into_iter()
@@ -202,6 +220,7 @@ fn combinations(
         found.is_empty()
     };
     let whole = Json::Object(old.clone());
+
     let good = match (combined(new), combined(old)) {
         (None, None) => true,
         (Some(("allOf", new)), Some(("allOf", old))) => {

@@ -6,20 +6,20 @@ use prost_reflect::{
     Cardinality, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, OneofDescriptor, Syntax,
 };
 
+/// Returns the reasons why `reader` cannot read messages written with `writer`.
 pub(super) fn reads(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<String> {
     let mut problems = Vec::new();
     if reader.package_name() != writer.package_name() {
         problems.push("PACKAGE_CHANGED at #/".to_owned());
     }
     messages(reader.messages().collect(), writer.messages().collect(), "#", &mut problems);
+
     // Follows fields into imported files, whose messages can change under the same name.
-    let (mut pending, mut seen): (Vec<_>, _) = (
-        reader
-            .messages()
-            .filter_map(|new| Some((writer.parent_pool().get_message_by_name(new.full_name())?, new)))
-            .collect(),
-        BTreeSet::new(),
-    );
+    let mut pending: Vec<_> = reader
+        .messages()
+        .filter_map(|new| Some((writer.parent_pool().get_message_by_name(new.full_name())?, new)))
+        .collect();
+    let mut seen = BTreeSet::new();
     while let Some((old, new)) = pending.pop() {
         if !seen.insert((old.full_name().to_owned(), new.full_name().to_owned())) {
             continue;
@@ -56,7 +56,7 @@ fn real_oneof(field: &FieldDescriptor) -> Option<String> {
     field.containing_oneof().filter(|oneof| !oneof.is_synthetic()).map(|oneof| oneof.name().to_owned())
 }
 
-/// Whether nothing of a oneof is left.
+/// Whether the new message has neither the oneof nor any of its fields.
 fn is_gone(oneof: &OneofDescriptor, new: &MessageDescriptor) -> bool {
     new.oneofs().all(|other| other.name() != oneof.name())
         && oneof.fields().all(|field| new.get_field(field.number()).is_none())
@@ -70,6 +70,7 @@ fn label(field: &FieldDescriptor) -> Option<Cardinality> {
     is_labelled.then(|| field.cardinality())
 }
 
+/// Compares two versions of a message, field by field, and then their nested messages.
 fn message(new: &MessageDescriptor, old: &MessageDescriptor, path: &str, problems: &mut Vec<String>) {
     for old in old.fields() {
         let path = format!("{path}/{}", old.number());
@@ -82,7 +83,8 @@ fn message(new: &MessageDescriptor, old: &MessageDescriptor, path: &str, problem
             }
             continue;
         };
-        if !same_bytes(&new.kind(), &old.kind()) {
+
+        if !is_wire_compatible(&new.kind(), &old.kind()) {
             problems.push(format!("FIELD_KIND_CHANGED at {path}"));
         }
         let labels = label(&new).zip(label(&old));
@@ -92,11 +94,13 @@ fn message(new: &MessageDescriptor, old: &MessageDescriptor, path: &str, problem
             problems.push(format!("FIELD_NUMERIC_LABEL_CHANGED at {path}"));
         }
     }
+
     for new in new.fields().filter(|new| new.cardinality() == Cardinality::Required) {
         if old.get_field(new.number()).is_none() {
             problems.push(format!("REQUIRED_FIELD_ADDED at {path}/{}", new.number()));
         }
     }
+
     // Only one field of a oneof is retained, so the existing fields in it must be a single field or come from
     // one oneof.
     for oneof in new.oneofs().filter(|oneof| !oneof.is_synthetic()) {
@@ -106,10 +110,11 @@ fn message(new: &MessageDescriptor, old: &MessageDescriptor, path: &str, problem
             problems.push(format!("FIELDS_MOVED_TO_ONEOF at {path}/{}", oneof.name()));
         }
     }
+
     messages(new.child_messages().collect(), old.child_messages().collect(), path, problems);
 }
 
-fn same_bytes(new: &Kind, old: &Kind) -> bool {
+fn is_wire_compatible(new: &Kind, old: &Kind) -> bool {
     let group = |kind: &Kind| match kind {
         Kind::Int32 | Kind::Uint32 | Kind::Int64 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => 1,
         Kind::Sint32 | Kind::Sint64 => 2,
@@ -122,8 +127,11 @@ fn same_bytes(new: &Kind, old: &Kind) -> bool {
     };
     match (new, old) {
         (Kind::Message(new), Kind::Message(old)) if new.is_map_entry() && old.is_map_entry() => {
-            same_bytes(&new.map_entry_key_field().kind(), &old.map_entry_key_field().kind())
-                && same_bytes(&new.map_entry_value_field().kind(), &old.map_entry_value_field().kind())
+            is_wire_compatible(&new.map_entry_key_field().kind(), &old.map_entry_key_field().kind())
+                && is_wire_compatible(
+                    &new.map_entry_value_field().kind(),
+                    &old.map_entry_value_field().kind(),
+                )
         }
         (Kind::Message(new), Kind::Message(old)) => new.name() == old.name(),
         _ => group(new) == group(old),

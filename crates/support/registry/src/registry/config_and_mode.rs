@@ -1,4 +1,4 @@
-//! Configs and modes. A subject inherits them from its context, and that from the registry.
+//! Configs and modes. A subject inherits them from its context, and a context from the registry.
 
 use serde_json::Value as Json;
 
@@ -52,7 +52,7 @@ impl Registry {
 
     /// Whether a subject, a context or the registry has live versions.
     pub(crate) fn has_versions(&self, scope: &Option<String>) -> bool {
-        self.everything(false).iter().any(|one| scopes(Some(&one.subject)).contains(scope))
+        self.everything(false).iter().any(|version| scopes(Some(&version.subject)).contains(scope))
     }
 
     /// The subject that a name in a request means, after its `alias`.

@@ -5,9 +5,9 @@ use crate::error::{Error, Result};
 use crate::topic_records::{Change, DeleteValue, Key, SchemaValue};
 
 impl Registry {
-    fn check_deletable(&self, one: &Registered) -> Result<()> {
-        self.check_writable(Some(&one.subject))?;
-        let users = self.referenced_by(&one.subject, one.version);
+    fn check_deletable(&self, registered: &Registered) -> Result<()> {
+        self.check_writable(Some(&registered.subject))?;
+        let users = self.referenced_by(&registered.subject, registered.version);
         if users.is_empty() {
             return Ok(());
         }
@@ -15,12 +15,13 @@ impl Registry {
             42206,
             format!(
                 "One or more references exist to the schema {{magic=1,keytype=SCHEMA,subject={},version={}}}.",
-                one.subject, one.version
+                registered.subject, registered.version
             ),
         ))
     }
 
-    /// A new subject of the same name must not inherit the config and the mode.
+    /// Returns the records that delete a subject's config and mode, which a new subject of the same name must not
+    /// inherit.
     fn delete_settings(&self, subject: &str) -> impl Iterator<Item = Change> {
         let name = || Some(subject.to_owned());
         let config = self.own_config(Some(subject)).map(|_| Key::Config { subject: name(), magic: 0 });
@@ -46,49 +47,54 @@ impl Registry {
                 ),
             ));
         }
-        let one = self.version(subject, version, permanent)?;
-        let key = Key::Schema { subject: subject.to_owned(), version: one.version, magic: 1 };
-        self.check_deletable(one)?;
-        match (permanent, one.deleted) {
+
+        let registered = self.version(subject, version, permanent)?;
+        let key = Key::Schema { subject: subject.to_owned(), version: registered.version, magic: 1 };
+        self.check_deletable(registered)?;
+        match (permanent, registered.deleted) {
             (true, false) => Err(Error::new(
                 40407,
                 format!(
                     "Subject '{subject}' Version {} was not deleted first before being permanently deleted",
-                    one.version
+                    registered.version
                 ),
             )),
             (true, true) => {
-                let mut changes = [self.retire_ids([one.id]), vec![Change::delete(key)]].concat();
+                let mut changes = [self.retire_ids([registered.id]), vec![Change::delete(key)]].concat();
                 if self.versions(subject, true).len() == 1 {
                     changes.extend(self.delete_settings(subject));
                 }
-                Ok((one.version, changes))
+                Ok((registered.version, changes))
             }
-            (false, _) => {
-                Ok((one.version, vec![Change::new(key, &SchemaValue { deleted: true, ..one.value() })]))
-            }
+            (false, _) => Ok((
+                registered.version,
+                vec![Change::new(key, &SchemaValue { deleted: true, ..registered.value() })],
+            )),
         }
     }
 
     /// Soft-deletes a subject, or permanently deletes a soft-deleted one.
     pub(crate) fn delete_subject(&self, subject: &str, permanent: bool) -> Result<(Vec<i32>, Vec<Change>)> {
         let all = self.all(subject, permanent)?;
-        all.iter().try_for_each(|one| self.check_deletable(one))?;
-        let numbers: Vec<i32> = all.iter().map(|one| one.version).collect();
+        all.iter().try_for_each(|registered| self.check_deletable(registered))?;
+        let numbers: Vec<i32> = all.iter().map(|registered| registered.version).collect();
+
         if !permanent {
             let last = numbers.last().copied().unwrap_or(0);
             let value = DeleteValue { subject: subject.to_owned(), version: last };
             let key = Key::DeleteSubject { subject: subject.to_owned(), magic: 0 };
             return Ok((numbers, vec![Change::new(key, &value)]));
         }
-        if all.iter().any(|one| !one.deleted) {
+
+        if all.iter().any(|registered| !registered.deleted) {
             return Err(Error::new(
                 40405,
                 format!("Subject '{subject}' was not deleted first before being permanently deleted"),
             ));
         }
+
         let key = |version: &i32| Key::Schema { subject: subject.to_owned(), version: *version, magic: 1 };
-        let mut changes = self.retire_ids(all.iter().map(|one| one.id));
+        let mut changes = self.retire_ids(all.iter().map(|registered| registered.id));
         changes.extend(numbers.iter().map(|version| Change::delete(key(version))));
         changes.extend(self.delete_settings(subject));
         Ok((numbers, changes))

@@ -1,6 +1,7 @@
 //! The GUID of a schema, which serializers put into a record's header in place of its id.
 //!
-//! It is the MD5 hash of the schema's contents. Invariant: it never changes, because stored records refer to it.
+//! The GUID is the MD5 hash of the schema's contents. Invariant: the computation never changes, because stored records
+//! refer to GUIDs.
 
 use md5::{Digest, Md5};
 use schema::Definition;
@@ -19,6 +20,7 @@ pub(crate) fn guid(definition: &Definition, contract: &Contract) -> String {
         hash.update(&reference.subject);
         hash.update(reference.version.to_be_bytes());
     }
+
     if !contract.metadata.is_null() {
         hash.update([1]);
         ["tags", "properties", "sensitive"]
@@ -33,11 +35,12 @@ pub(crate) fn guid(definition: &Definition, contract: &Contract) -> String {
             RULE_FIELDS.iter().for_each(|name| update(&mut hash, &rule[name]));
         }
     }
+
     let hex = format!("{:032x}", u128::from_be_bytes(hash.finalize().into()));
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
 }
 
-/// Maps and sets are hashed in sorted order.
+/// Adds a JSON value to the hash. Maps and sets are hashed in sorted order.
 fn update(hash: &mut Md5, value: &Json) {
     match value {
         Json::Null | Json::Bool(false) => {}

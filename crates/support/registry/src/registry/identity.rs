@@ -1,4 +1,4 @@
-//! The identity of an Avro or JSON schema: a text that all spellings of the schema share. It is never stored.
+//! The identity of an Avro or JSON schema: a text that all spellings of the schema share. An identity is never stored.
 //!
 //! Invariant: two Avro schemas have one identity if Avro's Java library prints them alike, but for the order
 //! of attributes and aliases. So docs, defaults and custom attributes count, unlike in Avro's Parsing
@@ -45,6 +45,7 @@ fn normalize_object(schema: &Json, namespace: &str) -> Json {
         .filter(|(name, _)| !RESERVED.contains(&name.as_str()))
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect();
+
     let name = defined_name(schema, namespace);
     let namespace = name.as_deref().map_or(namespace, namespace_of);
     if let Some(name) = &name {
@@ -52,6 +53,7 @@ fn normalize_object(schema: &Json, namespace: &str) -> Json {
         normal.insert("doc".to_owned(), schema["doc"].clone());
         normal.insert("aliases".to_owned(), aliases(schema, namespace));
     }
+
     let (attribute, value) = match schema["type"].as_str() {
         Some("record" | "error") => ("fields", normalize_fields(&schema["fields"], namespace)),
         Some("enum") => ("symbols", schema["symbols"].clone()),

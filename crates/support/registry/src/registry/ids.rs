@@ -26,9 +26,9 @@ pub(super) struct Ids {
 /// A kind of event in which the topic may have lost its last records.
 #[derive(Clone, Debug, Default)]
 struct Loss {
-    /// Identifies the latest one.
+    /// The id of the latest event of this kind.
     latest: Option<String>,
-    /// The last one after which ids were skipped.
+    /// The id of the last event after which schema ids were skipped.
     skipped_after: Option<String>,
 }
 
@@ -60,7 +60,7 @@ impl Registry {
         self.ids.failover.latest = Some(id);
     }
 
-    /// Returns an unused id, and the record that reserves it if the schema's own does not.
+    /// Returns an unused id, and the record that reserves the id if the schema's own record does not.
     pub(super) fn allocate_id(&self) -> Result<(i32, Option<Change>)> {
         for (subject, loss) in [(RESTORE, &self.ids.restore), (FAILOVER, &self.ids.failover)] {
             if loss.latest != loss.skipped_after
@@ -73,9 +73,12 @@ impl Registry {
                 ));
             }
         }
+
         if let Some(id) = self.ids.highest.checked_add(1) {
             return Ok((id, None));
         }
+
+        // The highest possible id is taken, so search from where an operator has let allocation continue.
         let is_free = |id: &i32| !self.ids.retired.contains(id) && self.stored(*id, "").is_err();
         let id = (self.ids.next.unwrap_or(i32::MAX)..i32::MAX).find(is_free).ok_or_else(|| {
             Error::new(

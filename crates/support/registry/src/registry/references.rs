@@ -9,7 +9,8 @@ use crate::error::{Error, Result};
 use crate::subject_context::{qualified, split};
 
 impl Registry {
-    /// Collects the texts that a definition references, dependencies first. `check` may refuse the subject of each.
+    /// Collects the texts that a definition references, dependencies first. `check` may refuse the subject of each
+    /// reference.
     pub(super) fn named(
         &self,
         context: &str,
@@ -49,6 +50,7 @@ impl Registry {
         Ok(Definition { schema, ..Definition::default() })
     }
 
+    /// Returns the version that a reference names, in `context` or else in the default context.
     pub(super) fn referenced(&self, context: &str, reference: &crate::Reference) -> Result<&Registered> {
         let crate::Reference { subject, version, .. } = reference;
         let find = |context| match version {
@@ -64,17 +66,22 @@ impl Registry {
 
     /// Returns the ids of the schemas that reference a version.
     pub(crate) fn referenced_by(&self, subject: &str, version: i32) -> Vec<i32> {
-        let refers = |one: &&Registered| {
-            !one.deleted
-                && one.definition.references.iter().any(|other| {
+        let refers = |registered: &&Registered| {
+            !registered.deleted
+                && registered.definition.references.iter().any(|other| {
                     other.version == version
                         && self
-                            .referenced(split(&one.subject).0, other)
+                            .referenced(split(&registered.subject).0, other)
                             .is_ok_and(|found| found.subject == subject)
                 })
         };
-        let mut ids: Vec<i32> =
-            self.subjects.values().flat_map(BTreeMap::values).filter(refers).map(|one| one.id).collect();
+        let mut ids: Vec<i32> = self
+            .subjects
+            .values()
+            .flat_map(BTreeMap::values)
+            .filter(refers)
+            .map(|registered| registered.id)
+            .collect();
         ids.sort_unstable();
         ids.dedup();
         ids

@@ -37,13 +37,13 @@ struct Candidate<'a> {
     definition: Definition,
     /// The text of the request.
     written: &'a str,
-    /// `None` if it cannot be parsed.
+    /// The schema's identity; `None` if the schema cannot be parsed.
     identity: Option<String>,
 }
 
-/// How closely a stored schema matches a requested one with its identity, the loosest first.
+/// How closely a stored schema matches a requested schema that has the same identity, the loosest match first.
 ///
-/// Other registries and earlier releases gave one schema several ids. Each spelling keeps the one it had.
+/// Other registries and earlier releases gave one schema several ids. Each spelling keeps the id that it had.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Likeness {
     Identity,
@@ -66,7 +66,8 @@ impl Registry {
         }
     }
 
-    /// Orders two stored schemas by their likeness. That can take parsing, which a single match is spared.
+    /// Orders two stored schemas by their likeness to a requested one. Computing a likeness can take parsing, so it is
+    /// done only to compare several matches.
     fn compare(&self, new: &Candidate<'_>, left: &Definition, right: &Definition) -> Ordering {
         self.likeness(new, left).cmp(&self.likeness(new, right))
     }
@@ -118,11 +119,12 @@ impl Registry {
         Ok(Candidate { context, definition, written: &request.definition.schema, identity })
     }
 
+    /// Returns whether a stored schema is the requested one, in any spelling.
     fn is_same(&self, new: &Candidate<'_>, stored: &Stored) -> bool {
         let (ours, theirs) = (&new.definition, &*stored.definition);
         let same_references = || {
             ours.references.len() == theirs.references.len()
-                && ours.references.iter().all(|one| theirs.references.contains(one))
+                && ours.references.iter().all(|reference| theirs.references.contains(reference))
         };
         ours == theirs
             || new.identity.is_some()
@@ -135,7 +137,7 @@ impl Registry {
     fn contract(&self, subject: &str, given: &Contract) -> Contract {
         let (config, last) = (
             self.config(Some(subject)),
-            self.latest(subject).map(|one| one.contract.clone()).unwrap_or_default(),
+            self.latest(subject).map(|registered| registered.contract.clone()).unwrap_or_default(),
         );
         let part = |name: &str, given: &Json, last: &Json| {
             let mut merged = config[format!("default{name}")].clone();
@@ -155,21 +157,24 @@ impl Registry {
         if all.is_empty() {
             return Err(no_subject(subject));
         }
+
         let (new, contract) = (self.candidate(subject, request)?, self.contract(subject, &request.contract));
         let found = all
             .into_iter()
-            .filter(|one| {
+            .filter(|registered| {
                 request.contract == Contract::default()
-                    || one.contract == request.contract
-                    || one.contract == contract
+                    || registered.contract == request.contract
+                    || registered.contract == contract
             })
-            .filter(|one| self.stored(one.id, subject).is_ok_and(|(_, stored)| self.is_same(&new, stored)));
+            .filter(|registered| {
+                self.stored(registered.id, subject).is_ok_and(|(_, stored)| self.is_same(&new, stored))
+            });
         found
             .max_by(|left, right| self.compare(&new, &left.definition, &right.definition))
             .ok_or_else(no_schema)
     }
 
-    /// Why a schema is incompatible with these versions of a subject.
+    /// Returns the reasons why a schema is incompatible with these versions of a subject.
     pub(crate) fn problems(
         &self,
         subject: &str,
@@ -181,17 +186,19 @@ impl Registry {
         if let Schema::Json(json, _) = &new {
             check_json_types(json)?;
         }
+
+        // Only versions in the same compatibility group are compared.
         let config = self.config(Some(subject));
         let group = |contract: &Contract| {
             config["compatibilityGroup"].as_str().map(|name| contract.metadata["properties"][name].clone())
         };
         let own = group(&self.contract(subject, &request.contract));
         let level: Level = serde_json::from_value(config["compatibilityLevel"].clone()).unwrap_or_default();
-        let older: Vec<_> = older.iter().filter(|one| group(&one.contract) == own).collect();
+        let older: Vec<_> = older.iter().filter(|registered| group(&registered.contract) == own).collect();
         let older = level
             .compared(&older)
             .iter()
-            .map(|one| self.parse_in(context, &one.definition))
+            .map(|registered| self.parse_in(context, &registered.definition))
             .collect::<Result<Vec<_>>>()?;
         Ok(check(level, &new, &older.iter().collect::<Vec<_>>()))
     }
@@ -206,10 +213,13 @@ impl Registry {
         {
             return Ok((found.value(), Vec::new()));
         }
+
         self.check_writable(Some(subject))?;
         if id.is_some() && !imports {
             return Err(Error::new(42205, format!("Subject {subject} is not in import mode")));
         }
+
+        // An import is not checked against earlier versions.
         let problems = self
             .problems(subject, request, &if imports { Vec::new() } else { self.versions(subject, false) })?
             .join("; ");
@@ -221,6 +231,8 @@ impl Registry {
                 ),
             ));
         }
+
+        // Choose the id: the requested one, that of an equal schema in this context, or a new one.
         let new = self.candidate(subject, request)?;
         let contract =
             if imports { request.contract.clone() } else { self.contract(subject, &request.contract) };
@@ -245,18 +257,21 @@ impl Registry {
             }
             None => self.formatted(new.context, &new.definition, false),
         };
+
+        // Choose the version. Only an import may give a version other than the next.
         let all = self.versions(subject, true);
-        let next = all.last().map_or(1, |one| one.version.saturating_add(1));
+        let next = all.last().map_or(1, |registered| registered.version.saturating_add(1));
         let version = version.unwrap_or(next);
         if !imports && version != next {
             return Err(Error::invalid_schema("Version is not one more than previous version"));
         }
-        if all.iter().any(|one| one.version == version && one.id != id) {
+        if all.iter().any(|registered| registered.version == version && registered.id != id) {
             return Err(Error::new(
                 42205,
                 format!("Overwriting version {version} of {subject} is not permitted."),
             ));
         }
+
         let value =
             SchemaValue { subject: subject.to_owned(), version, id, definition, contract, deleted: false };
         let change = Change::new(Key::Schema { subject: subject.to_owned(), version, magic: 1 }, &value);

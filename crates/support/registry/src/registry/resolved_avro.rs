@@ -23,8 +23,9 @@ pub(super) fn resolve<'a>(schema: &'a str, references: impl Iterator<Item = &'a 
 
 #[derive(Default)]
 struct Resolver<'a> {
-    /// By full name.
+    /// The types that the references define, by full name.
     available: HashMap<String, &'a Json>,
+    /// The full names of the types that the result has defined so far.
     defined: HashSet<String>,
 }
 
@@ -57,10 +58,12 @@ impl<'a> Resolver<'a> {
         self.available.extend(name.map(|name| (name, schema)));
     }
 
+    /// Replaces the first use of each referenced type with its definition, and a repeated definition with its name.
     fn inline(&mut self, schema: &mut Json, namespace: &str, depth: usize) -> Result<()> {
         if depth > DEPTH_MAX {
             return Err(Error::invalid_schema(format!("resolved, it is more than {DEPTH_MAX} levels deep")));
         }
+
         if let Some(used) = schema.as_str() {
             // A name without a dot may also mean a type without a namespace.
             let is_known = |name: &String| self.defined.contains(name) || self.available.contains_key(name);
@@ -71,11 +74,13 @@ impl<'a> Resolver<'a> {
                 schema["namespace"] = namespace_of(&name).into();
             }
         }
+
         let name = defined_name(schema, namespace);
         if let Some(name) = name.as_ref().filter(|name| !self.defined.insert((*name).clone())) {
             *schema = name.as_str().into();
             return Ok(());
         }
+
         let namespace = name.as_deref().map_or(namespace, namespace_of);
         for branch in schema.as_array_mut().into_iter().flatten() {
             self.inline(branch, namespace, depth + 1)?;

@@ -27,8 +27,8 @@ impl Registry {
     }
 }
 
-/// Checks that the caller may learn that a GUID is unknown. It is a hash, so its existence would confirm a guess
-/// about another user's schema.
+/// Checks that the caller may learn that a GUID is unknown. A GUID is a hash, so learning whether one exists would
+/// confirm a guess about another user's schema.
 pub(crate) fn check_unknown_guid(caller: &Caller) -> Result<()> {
     if caller.allows_on_cluster(Operation::Alter) { Ok(()) } else { Err(denied("a schema with this GUID")) }
 }

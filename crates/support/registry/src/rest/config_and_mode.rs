@@ -105,6 +105,7 @@ pub(super) async fn put_mode(call: Call, bytes: Bytes) -> Result<Answer> {
     if mode == Mode::Import {
         call.check_ids()?;
     }
+
     call.registry
         .write(|registry| {
             let (subject, value) = (call.scope(), ModeValue { mode });

@@ -24,7 +24,8 @@ impl Call {
         self.check(operation, &subject).map(|()| subject)
     }
 
-    /// Refuses a change before it reaches the journal, which writes a record even to refuse one.
+    /// Refuses an unauthorized change before it reaches the journal, which would write a record even for a refused
+    /// change.
     pub(super) fn check_change(&self, operation: Operation) -> Result<()> {
         self.registry.read(|registry| self.subject(registry, operation)).map(drop)
     }

@@ -77,6 +77,7 @@ impl FromRequestParts<SchemaRegistry> for Call {
         {
             tracing::warn!(name, "a query parameter has no effect");
         }
+
         let Ok(caller) = Caller::from_request_parts(parts, registry).await;
         if parts.headers.contains_key(CATCH_UP) {
             registry.catch_up().await?;
@@ -173,6 +174,7 @@ impl Call {
             .collect()
     }
 
+    /// Reads the schema in a request's body, and checks that the caller may read the schemas that it references.
     pub(super) fn schema(&self, bytes: &Bytes) -> Result<Request> {
         let mut fields = body(bytes)?;
         for (name, value) in fields.iter().filter(|(name, _)| !SCHEMA_FIELDS.contains(&name.as_str())) {
@@ -184,13 +186,15 @@ impl Call {
             }
             tracing::warn!(name, "a field of the request has no effect");
         }
-        // An error about a schema may quote those that it references.
+
+        // The caller needs access to the referenced schemas, because an error about a schema may quote them.
         for reference in fields.get("references").and_then(Json::as_array).into_iter().flatten() {
             let context = crate::subject_context::split(&self.in_context("subject")).0.to_owned();
             let subject = qualified(&context, reference["subject"].as_str().unwrap_or_default());
             self.check(Operation::Describe, &subject)?;
             self.check(Operation::Describe, &self.registry.read(|registry| registry.resolve(&subject)))?;
         }
+
         fields.retain(|name, value| name != "schemaType" || value != "");
         fields.entry("schema").or_insert("".into());
         serde_json::from_value(fields.into()).map_err(unreadable)

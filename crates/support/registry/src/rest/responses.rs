@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::registry::{Registry, guid};
 use crate::topic_records::SchemaValue;
 
-/// A value as JSON.
+/// A successful response with a JSON body.
 pub(super) struct Answer(Value);
 
 impl IntoResponse for Answer {
@@ -22,13 +22,13 @@ pub(super) fn answer(value: impl Serialize) -> Result<Answer> {
     serde_json::to_value(value).map(Answer).map_err(Error::backend)
 }
 
-/// A version of a subject.
-pub(super) fn registered(call: &Call, registry: &Registry, mut one: SchemaValue) -> Result<Value> {
-    let guid = guid(&one.definition, &one.contract);
-    one.definition =
-        call.formatted(registry, crate::subject_context::split(&one.subject).0, &one.definition)?;
-    let mut shown = json!(one);
-    if let Some(fields) = shown.as_object_mut().filter(|_| !one.deleted) {
+/// Returns a version of a subject as responses show it.
+pub(super) fn registered(call: &Call, registry: &Registry, mut version: SchemaValue) -> Result<Value> {
+    let guid = guid(&version.definition, &version.contract);
+    version.definition =
+        call.formatted(registry, crate::subject_context::split(&version.subject).0, &version.definition)?;
+    let mut shown = json!(version);
+    if let Some(fields) = shown.as_object_mut().filter(|_| !version.deleted) {
         fields.shift_remove("deleted");
     }
     shown["guid"] = guid.into();

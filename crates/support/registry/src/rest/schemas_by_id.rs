@@ -30,12 +30,12 @@ pub(super) async fn schemas(call: Call) -> Result<Answer> {
     call.registry.read(|registry| {
         let (mut found, prefix) =
             (registry.everything(call.with_deleted()), call.in_context("subjectPrefix"));
-        found.retain(|one| {
-            has_prefix(&one.subject, &prefix)
-                && call.sees(&one.subject)
-                && (!call.flag("latestOnly") || registry.latest(&one.subject) == Some(one))
+        found.retain(|version| {
+            has_prefix(&version.subject, &prefix)
+                && call.sees(&version.subject)
+                && (!call.flag("latestOnly") || registry.latest(&version.subject) == Some(version))
         });
-        let shown = call.page(found).into_iter().map(|one| registered(&call, registry, one.value()));
+        let shown = call.page(found).into_iter().map(|version| registered(&call, registry, version.value()));
         answer(shown.collect::<Result<Vec<_>>>()?)
     })
 }
@@ -75,7 +75,8 @@ pub(super) async fn ids_of_guid(call: Call) -> Result<Answer> {
     .await
 }
 
-/// `show` gets the id, context and schema of at least one visible schema with the GUID of the path.
+/// Responds with the result of `show`, which gets the id, context and schema of each visible schema with the path's
+/// GUID. There is at least one.
 async fn with_guid(
     call: &Call,
     show: impl Fn(&Registry, &[(i32, &str, &Stored)]) -> Result<Value>,
@@ -108,12 +109,11 @@ async fn users(call: &Call) -> Result<Vec<(String, i32)>> {
         .read_soon(|registry| {
             let (context, _) = registry.stored(id, &subject)?;
             registry.check_id(&call.caller, id, context)?;
-            let found = registry
-                .everything(call.with_deleted())
-                .into_iter()
-                .filter(|one| one.id == id && split(&one.subject).0 == context && call.sees(&one.subject));
-            let found = found.filter(|one| ["", split(&one.subject).1].contains(&split(&subject).1));
-            Ok(found.map(|one| (one.subject.clone(), one.version)).collect())
+            let found = registry.everything(call.with_deleted()).into_iter().filter(|version| {
+                version.id == id && split(&version.subject).0 == context && call.sees(&version.subject)
+            });
+            let found = found.filter(|version| ["", split(&version.subject).1].contains(&split(&subject).1));
+            Ok(found.map(|version| (version.subject.clone(), version.version)).collect())
         })
         .await
 }

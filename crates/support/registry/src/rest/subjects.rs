@@ -32,9 +32,13 @@ pub(super) async fn versions(call: Call) -> Result<Answer> {
         .read_soon(|registry| {
             let subject = call.subject(registry, Describe)?;
             let all = registry.all(&subject, call.with_deleted()).map_err(|_| no_subject(&subject))?;
-            answer(call.page(
-                all.iter().filter(|one| one.deleted || !call.flag("deletedOnly")).map(|one| one.version),
-            ))
+            answer(
+                call.page(
+                    all.iter()
+                        .filter(|registered_version| registered_version.deleted || !call.flag("deletedOnly"))
+                        .map(|registered_version| registered_version.version),
+                ),
+            )
         })
         .await
 }
@@ -81,7 +85,7 @@ pub(super) async fn with_metadata(call: Call) -> Result<Answer> {
             let found = registry
                 .versions(&call.subject(registry, Describe)?, call.with_deleted())
                 .into_iter()
-                .rfind(|one| matches(&one.contract));
+                .rfind(|registered_version| matches(&registered_version.contract));
             answer(registered(&call, registry, found.ok_or_else(no_schema)?.value())?)
         })
         .await
@@ -105,8 +109,8 @@ pub(super) async fn text(call: Call) -> Result<String> {
 
 pub(super) async fn referenced_by(call: Call) -> Result<Answer> {
     call.registry.read(|registry| {
-        let one = call.registered(registry, true)?;
-        answer(call.page(registry.referenced_by(&one.subject, one.version)))
+        let registered_version = call.registered(registry, true)?;
+        answer(call.page(registry.referenced_by(&registered_version.subject, registered_version.version)))
     })
 }
 

@@ -18,10 +18,12 @@ pub(super) async fn batch(call: Call, body: Body) -> Result<Response> {
     if key.is_none() && value.is_none() {
         return Err(Error::new(400, "The parameter key or value must name a subject name strategy."));
     }
+
     let batch = match RequestBody::read(body, BATCH_BYTES_MAX).await {
         Ok(batch) => batch,
         Err(error) => return Ok(error.into_response()),
     };
+
     let check = BatchCheck {
         registry: &call.registry,
         caller: &call.caller,

@@ -1,7 +1,7 @@
 //! Bounds the threads and the memory of heavy checks, so that slow ones do not keep out the others.
 //!
-//! A check first runs for a moment in the quick lane. If that is not enough, it starts again in the slow lane. One topic never
-//! has all permits of the quick lane, and its other checks wait outside.
+//! A check first runs for a moment in the quick lane. If that is not enough, the check starts again in the slow lane.
+//! One topic never has all permits of the quick lane, and the topic's other checks wait outside.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -23,7 +23,8 @@ static TOPICS: Mutex<BTreeMap<String, Weak<Semaphore>>> = Mutex::new(BTreeMap::n
 #[derive(Clone, Copy)]
 pub(super) struct TimeLimit {
     deadline: Instant,
-    /// When it entered the quick lane, with its thread's CPU time. Waiting for a core does not make a check slow.
+    /// When the check entered the quick lane, and its thread's CPU time then. CPU time counts too, because waiting for
+    /// a core does not make a check slow.
     quick_since: Option<(Instant, Duration)>,
 }
 

@@ -23,12 +23,12 @@ pub(super) struct SubjectRule<'a> {
     pub(super) strategy: SubjectNameStrategy,
 }
 
-/// A live version.
+/// The live version of a subject that a key or value must match.
 pub(super) struct Expected {
     pub(super) schema: Arc<CompiledSchema>,
     pub(super) id: i32,
     pub(super) subject: String,
-    /// Set if the subject depends on it.
+    /// The record's name, if the subject depends on that name.
     record_name: Option<String>,
 }
 
@@ -38,7 +38,8 @@ impl Expected {
         Ok(Self { schema, id: version.id, subject: version.subject.clone(), record_name })
     }
 
-    /// Returns whether another record with the same id has the same subject. Protobuf messages may not.
+    /// Returns whether another record with the same id has the same subject. Two messages of one Protobuf schema may
+    /// have different subjects.
     pub(super) fn applies_to(&self, frame: Option<Frame<'_>>) -> bool {
         self.record_name.is_none()
             || self.record_name == frame.and_then(|frame| self.schema.record_name(frame))
@@ -54,12 +55,14 @@ impl SubjectRule<'_> {
                 format!("the {}'s schema {} {problem}", self.part, frame.id),
             )
         };
+
         let record_name = if self.strategy == SubjectNameStrategy::TopicName {
             None
         } else {
             let schema = self.schema_by_id(registry, frame.id)?;
             schema.ok_or_else(|| unregistered("is not in the registry".to_owned()))?.record_name(frame)
         };
+
         let Some(subject) = self.subject(registry, record_name.as_deref())? else {
             return Err(unregistered(format!("has no record name, which {} needs", self.strategy.name())));
         };

@@ -16,12 +16,12 @@ pub(super) fn compare(
     depth: usize,
     problems: &mut Vec<String>,
 ) {
-    let mut both = |new: &Json, old: &Json, path: &str, problems: &mut Vec<String>| {
+    let mut compare_part = |new: &Json, old: &Json, path: &str, problems: &mut Vec<String>| {
         super::compare(new, old, path, roots, depth + 1, problems);
     };
-    properties(new, old, path, &mut both, problems);
-    dependencies(new, old, path, &mut both, problems);
-    items(new, old, path, &mut both, problems);
+    properties(new, old, path, &mut compare_part, problems);
+    dependencies(new, old, path, &mut compare_part, problems);
+    items(new, old, path, &mut compare_part, problems);
 }
 
 /// Compares the schemas of one part.
@@ -48,81 +48,100 @@ fn other(schema: &Schema, name: &str) -> Json {
     found.map_or_else(|| rest(schema, OTHER_PROPERTIES), |(_, schema)| schema.clone())
 }
 
-fn properties(new: &Schema, old: &Schema, path: &str, both: Compare<'_>, problems: &mut Vec<String>) {
+fn properties(new: &Schema, old: &Schema, path: &str, compare_part: Compare<'_>, problems: &mut Vec<String>) {
     let property =
         |schema: &Schema, name: &str| schema.get("properties").and_then(|all| all.get(name)).cloned();
     let required = |schema: &Schema, name: &str| {
-        schema.get("required").and_then(Json::as_array).is_some_and(|all| all.iter().any(|one| one == name))
+        schema
+            .get("required")
+            .and_then(Json::as_array)
+            .is_some_and(|all| all.iter().any(|listed| listed == name))
     };
+
     for (name, old_property) in map(old, "properties") {
         if property(new, name).is_none() {
-            removed(&other(new, name), old_property, &format!("{path}properties/{name}"), both, problems);
+            removed(
+                &other(new, name),
+                old_property,
+                &format!("{path}properties/{name}"),
+                compare_part,
+                problems,
+            );
         }
     }
+
     for (name, new_property) in map(new, "properties") {
         let path = format!("{path}properties/{name}");
         match property(old, name) {
-            Some(old_property) => both(new_property, &old_property, &path, problems),
-            None => added(new_property, &other(old, name), &path, both, problems),
+            Some(old_property) => compare_part(new_property, &old_property, &path, problems),
+            None => added(new_property, &other(old, name), &path, compare_part, problems),
         }
         if required(new, name) && !required(old, name) && new_property.get("default").is_none() {
             problems.push(format!("REQUIRED_ATTRIBUTE_ADDED at {path}"));
         }
     }
+
     // The choices of a combined schema are compared one by one.
     for name in new.get("required").and_then(Json::as_array).into_iter().flatten().filter_map(Json::as_str) {
         if property(new, name).is_none() && !required(old, name) && super::combined(old).is_none() {
             problems.push(format!("REQUIRED_ATTRIBUTE_ADDED at {path}required/{name}"));
         }
     }
-    others(&rest(new, OTHER_PROPERTIES), &rest(old, OTHER_PROPERTIES), path, both, problems);
+
+    others(&rest(new, OTHER_PROPERTIES), &rest(old, OTHER_PROPERTIES), path, compare_part, problems);
 }
 
 /// Checks a property or item that only the writer lists.
-fn removed(other: &Json, old: &Json, path: &str, both: Compare<'_>, problems: &mut Vec<String>) {
+fn removed(other: &Json, old: &Json, path: &str, compare_part: Compare<'_>, problems: &mut Vec<String>) {
     match other {
         Json::Bool(false) if old != &Json::Bool(false) => {
             problems.push(format!("REMOVED_FROM_CLOSED_CONTENT_MODEL at {path}"));
         }
         Json::Bool(_) => {}
-        schema => both(schema, old, path, problems),
+        schema => compare_part(schema, old, path, problems),
     }
 }
 
 /// Checks a property or item that only the reader lists.
-fn added(new: &Json, other: &Json, path: &str, both: Compare<'_>, problems: &mut Vec<String>) {
+fn added(new: &Json, other: &Json, path: &str, compare_part: Compare<'_>, problems: &mut Vec<String>) {
     match other {
         // Under an open content model, the writer may have written any value here.
         other if is_open(other) && !is_open(new) => {
             problems.push(format!("ADDED_TO_OPEN_CONTENT_MODEL at {path}"));
         }
         Json::Bool(_) => {}
-        schema => both(new, schema, path, problems),
+        schema => compare_part(new, schema, path, problems),
     }
 }
 
 /// Compares the subschemas for properties or items that neither side lists.
-fn others(new: &Json, old: &Json, path: &str, both: Compare<'_>, problems: &mut Vec<String>) {
+fn others(new: &Json, old: &Json, path: &str, compare_part: Compare<'_>, problems: &mut Vec<String>) {
     match (new, old) {
         (new, old) if is_open(new) || old == &Json::Bool(false) => {}
         (Json::Bool(false), _) => problems.push(format!("ADDITIONAL_CONTENT_REMOVED at {path}")),
-        (new, old) => both(new, old, &format!("{path}additional"), problems),
+        (new, old) => compare_part(new, old, &format!("{path}additional"), problems),
     }
 }
 
 /// Compares property dependencies.
-fn dependencies(new: &Schema, old: &Schema, path: &str, both: Compare<'_>, problems: &mut Vec<String>) {
+fn dependencies(
+    new: &Schema,
+    old: &Schema,
+    path: &str,
+    compare_part: Compare<'_>,
+    problems: &mut Vec<String>,
+) {
     for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
         for (name, wanted) in map(new, keyword) {
             let path = format!("{path}{keyword}/{name}");
             match (wanted, old.get(keyword).and_then(|all| all.get(name))) {
                 (_, None) => problems.push(format!("DEPENDENCY_ADDED at {path}")),
                 (Json::Array(new), Some(Json::Array(old))) => {
-                    if !new.iter().all(|one| old.contains(one)) {
+                    if !new.iter().all(|property| old.contains(property)) {
                         problems.push(format!("DEPENDENCY_ARRAY_EXTENDED at {path}"));
                     }
                 }
-                (new, Some(old)) => both(new, old, &path, problems),
+                (new, Some(old)) => compare_part(new, old, &path, problems),
             }
         }
     }
@@ -137,26 +156,27 @@ fn positions(schema: &Schema) -> (&[Json], Json) {
     }
 }
 
-fn items(new: &Schema, old: &Schema, path: &str, both: Compare<'_>, problems: &mut Vec<String>) {
-    let ((named, new_rest), (known, mut old_rest)) = (positions(new), positions(old));
+fn items(new: &Schema, old: &Schema, path: &str, compare_part: Compare<'_>, problems: &mut Vec<String>) {
+    let ((new_items, new_rest), (old_items, mut old_rest)) = (positions(new), positions(old));
     let is_uniform = |schema: &Schema| {
         !schema.contains_key("prefixItems") && schema.get("items").is_some_and(|items| !items.is_array())
     };
     // A uniform item schema cannot be compared with positional ones.
-    if is_uniform(new) && !known.is_empty() {
+    if is_uniform(new) && !old_items.is_empty() {
         return problems.push(format!("ITEMS_CHANGED at {path}"));
     }
-    if is_uniform(old) && !named.is_empty() {
+    if is_uniform(old) && !new_items.is_empty() {
         old_rest = FREE;
     }
-    for place in 0..named.len().max(known.len()) {
-        let path = format!("{path}items/{place}");
-        match (named.get(place), known.get(place)) {
-            (Some(new), Some(old)) => both(new, old, &path, problems),
-            (None, Some(old)) => removed(&new_rest, old, &path, both, problems),
-            (Some(new), None) => added(new, &old_rest, &path, both, problems),
+
+    for index in 0..new_items.len().max(old_items.len()) {
+        let path = format!("{path}items/{index}");
+        match (new_items.get(index), old_items.get(index)) {
+            (Some(new), Some(old)) => compare_part(new, old, &path, problems),
+            (None, Some(old)) => removed(&new_rest, old, &path, compare_part, problems),
+            (Some(new), None) => added(new, &old_rest, &path, compare_part, problems),
             (None, None) => {}
         }
     }
-    others(&new_rest, &old_rest, &format!("{path}items/"), both, problems);
+    others(&new_rest, &old_rest, &format!("{path}items/"), compare_part, problems);
 }
