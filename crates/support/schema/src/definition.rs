@@ -47,7 +47,7 @@ pub struct Reference {
     pub name: String,
     /// The subject of the referenced schema.
     pub subject: String,
-    /// Its version in that subject.
+    /// The version of the referenced schema in that subject.
     pub version: i32,
 }
 
@@ -137,7 +137,7 @@ mod tests {
         let schema = Schema::parse(Kind::Protobuf, text, &[]).unwrap();
         let again = Schema::parse(Kind::Protobuf, &schema.serialized().unwrap(), &[]).unwrap();
         let Schema::Protobuf(file) = &again else { panic!("it was parsed as Protobuf") };
-        assert_eq!(file.messages().map(|one| one.full_name().to_owned()).collect::<Vec<_>>(), ["M"]);
+        assert_eq!(file.messages().map(|message| message.full_name().to_owned()).collect::<Vec<_>>(), ["M"]);
         assert_eq!(again.serialized(), schema.serialized());
     }
 

@@ -1,4 +1,7 @@
 //! Avro, Protobuf and JSON Schema definitions: parsing and canonical forms, shared by `formats` and the registry.
+//!
+//! Read `definition` first, which calls `canonical` for the stored form of Avro. `protobuf` compiles and prints
+//! `.proto` files.
 
 mod canonical;
 mod definition;

@@ -13,7 +13,7 @@ pub use print::{identity, print};
 /// The name of the schema's own file among its imports.
 const FILE: &str = "schema.proto";
 const META: &str = "confluent/meta.proto";
-/// The parser recurses once per level of brackets.
+/// The deepest nesting of brackets that is accepted, because the parser recurses once per level.
 const NESTING_MAX: usize = 48;
 const NO_EDITIONS: &str = "Protobuf editions are not supported: use the syntax proto2 or proto3";
 
@@ -79,6 +79,7 @@ impl FileResolver for Files {
                 None => parse_source(name, &format!("{text}{import}")),
             };
         }
+
         let Some((_, body)) = BUILT_IN.iter().find(|(known, _)| *known == name) else {
             return GoogleFileResolver::new().open_file(name);
         };
@@ -107,9 +108,11 @@ fn parse_source(name: &str, text: &str) -> Result<File, protox::Error> {
     })
 }
 
+/// Decodes a Base64 descriptor as a file with this name. Returns `None` if the text is not a descriptor.
 fn descriptor(name: &str, text: &str) -> Option<File> {
     let mut bytes = BASE64.decode(text.trim()).ok()?;
-    // The last occurrence of a field wins. Decoding to rename the file would drop custom options.
+    // The name is appended, because the last occurrence of a field wins. Decoding the descriptor to rename it would
+    // drop custom options.
     prost_reflect::prost::encoding::string::encode(1, &name.to_owned(), &mut bytes);
     File::decode_file_descriptor_proto(&*bytes).ok()
 }
@@ -125,12 +128,13 @@ pub fn serialize(file: &FileDescriptor) -> String {
 }
 
 pub(crate) fn compile(text: &str, named: &[(String, String)]) -> Result<FileDescriptor> {
-    // A reference may have the usual name itself.
+    // The schema's file gets another name if a reference has the usual one.
     let own = if named.iter().any(|(name, _)| name == FILE) { "ottla/schema.proto" } else { FILE };
     let files = [&[(own.to_owned(), text.to_owned())], named].concat();
     if files.iter().any(|(_, text)| nesting(text) > NESTING_MAX) {
         return Err(Error::invalid_schema(format!("it is nested more than {NESTING_MAX} levels deep")));
     }
+
     let mut compiler = protox::Compiler::with_file_resolver(Files(files));
     compiler.include_imports(true).open_file(own).map_err(Error::invalid_schema)?;
     compiler

@@ -33,20 +33,23 @@ fn source(file: &FileDescriptor, oneofs: Oneofs) -> String {
         lines.push(format!("package {};", file.package_name()));
     }
     lines.push(String::new());
+
     let import = |other: FileDescriptor| {
         let public = if file.public_dependencies().any(|public| public == other) { "public " } else { "" };
         format!("import {public}{};", quoted(other.name()))
     };
     lines.extend(file.dependencies().map(import).collect::<std::collections::BTreeSet<_>>());
+
     lines.extend(statements(&file.options()));
-    lines.extend(file.messages().flat_map(|of| message(of, oneofs)));
+    lines.extend(file.messages().flat_map(|descriptor| message(descriptor, oneofs)));
     lines.extend(file.enums().flat_map(enumeration));
     lines.extend(file.extensions().flat_map(extension));
+
     for service in file.services() {
         let mut body = statements(&service.options());
         for method in service.methods() {
-            let side = |streams, of: MessageDescriptor| {
-                format!("({}.{})", if streams { "stream " } else { "" }, of.full_name())
+            let side = |streams, descriptor: MessageDescriptor| {
+                format!("({}.{})", if streams { "stream " } else { "" }, descriptor.full_name())
             };
             let (input, output) = (
                 side(method.is_client_streaming(), method.input()),
@@ -68,28 +71,41 @@ fn block(keyword: &str, name: &str, body: Lines) -> Lines {
     [format!("{keyword} {name} {{")].into_iter().chain(body).chain(["}".to_owned()]).collect()
 }
 
-fn message(of: MessageDescriptor, oneofs: Oneofs) -> Lines {
-    let mut body = statements(&of.options());
+fn message(descriptor: MessageDescriptor, oneofs: Oneofs) -> Lines {
+    let mut body = statements(&descriptor.options());
     body.extend(
-        of.reserved_ranges()
+        descriptor
+            .reserved_ranges()
             .map(|range| format!("reserved {} to {};", range.start, range.end.saturating_sub(1))),
     );
-    body.extend(of.reserved_names().map(|name| format!("reserved {};", quoted(name))));
+    body.extend(descriptor.reserved_names().map(|name| format!("reserved {};", quoted(name))));
     body.extend(
-        of.extension_ranges()
+        descriptor
+            .extension_ranges()
             .map(|range| format!("extensions {} to {};", range.start, range.end.saturating_sub(1))),
     );
-    let line = |one: &prost_reflect::FieldDescriptor| {
-        field(one.field_descriptor_proto(), &one.kind(), &one.options(), of.parent_file().syntax())
+
+    let line = |member: &prost_reflect::FieldDescriptor| {
+        field(
+            member.field_descriptor_proto(),
+            &member.kind(),
+            &member.options(),
+            descriptor.parent_file().syntax(),
+        )
     };
     let mut last = Lines::new();
-    for one in of.descriptor_proto().field.iter().filter_map(|declared| of.get_field_by_name(declared.name()))
+    for member in descriptor
+        .descriptor_proto()
+        .field
+        .iter()
+        .filter_map(|declared| descriptor.get_field_by_name(declared.name()))
     {
-        match one.containing_oneof().filter(|oneof| !oneof.is_synthetic()) {
-            None => body.push(line(&one)),
-            Some(oneof) if oneof.fields().next() == Some(one) => {
-                let members =
-                    statements(&oneof.options()).into_iter().chain(oneof.fields().map(|one| line(&one)));
+        match member.containing_oneof().filter(|oneof| !oneof.is_synthetic()) {
+            None => body.push(line(&member)),
+            Some(oneof) if oneof.fields().next() == Some(member) => {
+                let members = statements(&oneof.options())
+                    .into_iter()
+                    .chain(oneof.fields().map(|member| line(&member)));
                 let lines = if oneofs == Oneofs::Last { &mut last } else { &mut body };
                 lines.extend(block("oneof", oneof.name(), members.collect()));
             }
@@ -97,32 +113,46 @@ fn message(of: MessageDescriptor, oneofs: Oneofs) -> Lines {
         }
     }
     body.extend(last);
+
     body.extend(
-        of.child_messages().filter(|child| !child.is_map_entry()).flat_map(|child| message(child, oneofs)),
+        descriptor
+            .child_messages()
+            .filter(|child| !child.is_map_entry())
+            .flat_map(|child| message(child, oneofs)),
     );
-    body.extend(of.child_enums().flat_map(enumeration));
-    body.extend(of.child_extensions().flat_map(extension));
-    block("message", of.name(), body)
+    body.extend(descriptor.child_enums().flat_map(enumeration));
+    body.extend(descriptor.child_extensions().flat_map(extension));
+    block("message", descriptor.name(), body)
 }
 
-fn enumeration(of: EnumDescriptor) -> Lines {
-    let mut body = statements(&of.options());
-    body.extend(of.reserved_ranges().map(|range| format!("reserved {} to {};", range.start(), range.end())));
-    body.extend(of.reserved_names().map(|name| format!("reserved {};", quoted(name))));
-    let values =
-        of.enum_descriptor_proto().value.iter().filter_map(|declared| of.get_value_by_name(declared.name()));
-    body.extend(values.map(|one| {
-        format!("{} = {}{};", one.name(), one.number(), bracketed(&entries(&one.options(), false)))
+fn enumeration(descriptor: EnumDescriptor) -> Lines {
+    let mut body = statements(&descriptor.options());
+    body.extend(
+        descriptor.reserved_ranges().map(|range| format!("reserved {} to {};", range.start(), range.end())),
+    );
+    body.extend(descriptor.reserved_names().map(|name| format!("reserved {};", quoted(name))));
+    let values = descriptor
+        .enum_descriptor_proto()
+        .value
+        .iter()
+        .filter_map(|declared| descriptor.get_value_by_name(declared.name()));
+    body.extend(values.map(|value| {
+        format!("{} = {}{};", value.name(), value.number(), bracketed(&entries(&value.options(), false)))
     }));
-    block("enum", of.name(), body)
+    block("enum", descriptor.name(), body)
 }
 
-fn extension(of: ExtensionDescriptor) -> Lines {
-    let line = field(of.field_descriptor_proto(), &of.kind(), &of.options(), of.parent_file().syntax());
-    block("extend", &format!(".{}", of.containing_message().full_name()), vec![line])
+fn extension(descriptor: ExtensionDescriptor) -> Lines {
+    let line = field(
+        descriptor.field_descriptor_proto(),
+        &descriptor.kind(),
+        &descriptor.options(),
+        descriptor.parent_file().syntax(),
+    );
+    block("extend", &format!(".{}", descriptor.containing_message().full_name()), vec![line])
 }
 
-fn field(of: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage, syntax: Syntax) -> String {
+fn field(descriptor: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage, syntax: Syntax) -> String {
     let map = kind.as_message().filter(|entry| entry.is_map_entry()).and_then(|entry| {
         Some(format!(
             "map<{}, {}>",
@@ -130,32 +160,39 @@ fn field(of: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage, synta
             type_name(&entry.get_field(2)?.kind())
         ))
     });
-    let label = match of.label() {
+
+    let label = match descriptor.label() {
         _ if map.is_some() => "",
         Label::Repeated => "repeated ",
         Label::Required => "required ",
-        _ if of.proto3_optional() || syntax == Syntax::Proto2 && of.oneof_index.is_none() => "optional ",
+        _ if descriptor.proto3_optional() || syntax == Syntax::Proto2 && descriptor.oneof_index.is_none() => {
+            "optional "
+        }
         Label::Optional => "",
     };
+
     let mut options = entries(options, false);
-    options.extend(of.default_value.as_ref().map(|value| match kind {
+    options.extend(descriptor.default_value.as_ref().map(|value| match kind {
         Kind::String => format!("default = {}", quoted(value)),
         Kind::Bytes => format!("default = \"{value}\""),
         _ => format!("default = {value}"),
     }));
     options.extend(
-        of.json_name
+        descriptor
+            .json_name
             .as_ref()
-            .filter(|name| **name != camel_case(of.name()))
+            .filter(|name| **name != camel_case(descriptor.name()))
             .map(|name| format!("json_name = {}", quoted(name))),
     );
-    // This tells a group from a message but does not compile, so a descriptor with groups stays in Base64.
-    let group = if of.r#type() == Type::Group { "group " } else { "" };
+
+    // The keyword `group` distinguishes a group from a message. The result does not compile, so a descriptor with
+    // groups stays in Base64.
+    let group = if descriptor.r#type() == Type::Group { "group " } else { "" };
     format!(
         "{label}{group}{} {} = {}{};",
         map.unwrap_or_else(|| type_name(kind)),
-        of.name(),
-        of.number(),
+        descriptor.name(),
+        descriptor.number(),
         bracketed(&options)
     )
 }
@@ -167,8 +204,8 @@ fn camel_case(name: &str) -> String {
 
 fn type_name(kind: &Kind) -> String {
     match kind {
-        Kind::Message(of) => format!(".{}", of.full_name()),
-        Kind::Enum(of) => format!(".{}", of.full_name()),
+        Kind::Message(descriptor) => format!(".{}", descriptor.full_name()),
+        Kind::Enum(descriptor) => format!(".{}", descriptor.full_name()),
         scalar => format!("{scalar:?}"),
     }
 }
@@ -186,10 +223,10 @@ fn statements(options: &DynamicMessage) -> Lines {
 }
 
 /// The set fields of an options message as `name = value`, or as `name: value` inside another option.
-fn entries(of: &DynamicMessage, is_nested: bool) -> Lines {
+fn entries(options: &DynamicMessage, is_nested: bool) -> Lines {
     let (open, close, separator) = if is_nested { ('[', ']', ":") } else { ('(', ')', " =") };
-    let fields = of.fields().map(|(field, value)| (field.name().to_owned(), field.kind(), value));
-    let extensions = of
+    let fields = options.fields().map(|(field, value)| (field.name().to_owned(), field.kind(), value));
+    let extensions = options
         .extensions()
         .map(|(field, value)| (format!("{open}{}{close}", field.full_name()), field.kind(), value));
     fields
@@ -218,8 +255,12 @@ fn literals(value: &Value, kind: &Kind) -> Lines {
                 .collect()
         }
         (Value::Message(inner), _) => vec![format!("{{ {} }}", entries(inner, true).join(", "))],
-        (Value::EnumNumber(number), Kind::Enum(of)) => {
-            vec![of.get_value(*number).map_or_else(|| number.to_string(), |one| one.name().to_owned())]
+        (Value::EnumNumber(number), Kind::Enum(descriptor)) => {
+            vec![
+                descriptor
+                    .get_value(*number)
+                    .map_or_else(|| number.to_string(), |symbol| symbol.name().to_owned()),
+            ]
         }
         _ => vec![value.to_string()],
     }
