@@ -47,8 +47,8 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 
 pub use group::{
-    Assignor, GroupMetadata, GroupOptions, GroupProtocol, Membership, OffsetAndMetadata, RebalanceListener,
-    Told,
+    Assignor, GroupMetadata, GroupOptions, GroupProtocol, ListenerFuture, Membership, OffsetAndMetadata,
+    RebalanceListener,
 };
 pub use offset_reset::AutoOffsetReset;
 pub use options::{ConsumerOptions, IsolationLevel};

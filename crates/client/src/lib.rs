@@ -73,7 +73,7 @@ pub use cluster::{Broker, Cluster, Metadata, Partition, Topic};
 pub use connection::{Connection, PendingResponse, PendingWrite};
 pub use consumer::{
     Assignor, AutoOffsetReset, Consumer, ConsumerOptions, GroupMetadata, GroupOptions, GroupProtocol,
-    IsolationLevel, Membership, OffsetAndMetadata, RebalanceListener, Told,
+    IsolationLevel, ListenerFuture, Membership, OffsetAndMetadata, RebalanceListener,
 };
 pub use error::Error;
 pub use options::ClientOptions;

@@ -89,7 +89,7 @@ pub fn shop(arguments: &[String]) -> ExitCode {
     let hold = async {
         if keeps_running {
             println!("The demo keeps running for the console. Ctrl-C ends it.");
-            kafka_tools::connect::told_to_end().await;
+            kafka_tools::connect::shutdown_signal().await;
         }
     };
 

@@ -37,7 +37,7 @@ pub use offset_requests::OffsetAndMetadata;
 pub(super) use offset_requests::{Offsets, TopicOffsets};
 pub use options::{GroupOptions, GroupProtocol};
 pub(super) use poll_timer_and_events::RebalanceEvent;
-pub use rebalance_listener::{RebalanceListener, Told};
+pub use rebalance_listener::{ListenerFuture, RebalanceListener};
 
 use crate::cluster::Cluster;
 use crate::coordinator_lookup::{Coordinator, CoordinatorType};

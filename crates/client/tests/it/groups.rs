@@ -11,7 +11,7 @@ use base::error_code::ErrorCode;
 use base::ids::Offset;
 use broker::{Broker, PARTITIONS, RECORDS};
 use client::{
-    AutoOffsetReset, Consumer, ConsumerOptions, Error, OffsetAndMetadata, RebalanceListener, Told,
+    AutoOffsetReset, Consumer, ConsumerOptions, Error, ListenerFuture, OffsetAndMetadata, RebalanceListener,
     TopicPartition,
 };
 use testkit::Deadline;
@@ -136,7 +136,11 @@ async fn commits_are_ordered_and_keep_their_metadata() {
 struct Listener(Arc<Mutex<Vec<(&'static str, usize)>>>);
 
 impl RebalanceListener for Listener {
-    fn revoked<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn revoked<'a>(
+        &'a mut self,
+        consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         Box::pin(async move {
             self.0.lock().unwrap().push(("revoked", partitions.len()));
             assert!(partitions.iter().all(|partition| consumer.assignment().contains(partition)));
@@ -144,7 +148,11 @@ impl RebalanceListener for Listener {
         })
     }
 
-    fn assigned<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn assigned<'a>(
+        &'a mut self,
+        consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         Box::pin(async move {
             self.0.lock().unwrap().push(("assigned", partitions.len()));
             partitions.iter().try_for_each(|partition| consumer.seek(partition, Offset(55)))

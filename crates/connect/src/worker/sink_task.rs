@@ -17,7 +17,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use base::ids::Offset;
 use client::{
-    Admin, Consumer, ConsumerRecord, RebalanceListener, Record, RecordHeader, Told, TopicPartition,
+    Admin, Consumer, ConsumerRecord, ListenerFuture, RebalanceListener, Record, RecordHeader, TopicPartition,
 };
 use formats::schema_id::Part;
 use http_server::Operation;
@@ -641,17 +641,29 @@ fn to_client_result(result: Result<()>) -> std::result::Result<(), client::Error
 }
 
 impl RebalanceListener for Listener {
-    fn assigned<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn assigned<'a>(
+        &'a mut self,
+        consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         Box::pin(async move { to_client_result(self.0.lock().await.open(consumer, partitions).await) })
     }
 
-    fn revoked<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn revoked<'a>(
+        &'a mut self,
+        consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         Box::pin(
             async move { to_client_result(self.0.lock().await.close(consumer, partitions, false).await) },
         )
     }
 
-    fn lost<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn lost<'a>(
+        &'a mut self,
+        consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         Box::pin(async move { to_client_result(self.0.lock().await.close(consumer, partitions, true).await) })
     }
 }

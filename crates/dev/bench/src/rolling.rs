@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::sync::{Mutex, MutexGuard};
-use client::{Consumer, GroupProtocol, RebalanceListener, Told, TopicPartition};
+use client::{Consumer, GroupProtocol, ListenerFuture, RebalanceListener, TopicPartition};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -222,13 +222,21 @@ impl Owners {
 }
 
 impl RebalanceListener for Listener {
-    fn revoked<'a>(&'a mut self, _: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn revoked<'a>(
+        &'a mut self,
+        _: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         self.group.owners().give_up(self.member, partitions);
         self.group.moved.notify_one();
         Box::pin(async { Ok(()) })
     }
 
-    fn assigned<'a>(&'a mut self, _: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn assigned<'a>(
+        &'a mut self,
+        _: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         self.group.owners().take(self.member, partitions);
         self.group.moved.notify_one();
         Box::pin(async { Ok(()) })

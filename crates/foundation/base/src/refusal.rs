@@ -32,7 +32,7 @@ impl Refusal {
 }
 
 /// Converts a result to a response's error code and message.
-pub fn told(outcome: Result<(), Refusal>) -> (ErrorCode, Option<String>) {
+pub fn code_and_message(outcome: Result<(), Refusal>) -> (ErrorCode, Option<String>) {
     match outcome {
         Ok(()) => (ErrorCode::NONE, None),
         Err(refusal) => (refusal.code, refusal.message),

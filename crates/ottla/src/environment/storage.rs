@@ -161,7 +161,7 @@ fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<Initia
         return Ok(InitialVoters::Unknown);
     }
 
-    let own = config.controllers_as_told().into_iter().map(|listener| Endpoint {
+    let own = config.advertised_controller_listeners().into_iter().map(|listener| Endpoint {
         name: listener.name,
         host: listener.host.unwrap_or_default(),
         port: listener.port,

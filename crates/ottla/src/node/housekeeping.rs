@@ -25,7 +25,7 @@ pub async fn run(broker: Arc<Broker>, clock: SystemClock) {
     let mut trimmer = Trimmer::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        broker.keep_accounts(clock.mono());
+        broker.tick_activity_and_log_losses(clock.mono());
         trimmer.tick(|| drop(spawn_blocking(release_free_memory)));
 
         let count = broker.partition_count();

@@ -18,7 +18,7 @@ use net::connection::Limits;
 use net::listener::{ConnectionLimits, Connections};
 use net::memory_permits::Permits;
 use protocol::messages::broker_registration_request::Listener as RegisteredListener;
-use storage::disk::os::{limit_cold_reads, read_aside};
+use storage::disk::os::{limit_cold_reads, set_blocking_runner};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 use transactions::TransactionCoordinator;
@@ -307,7 +307,7 @@ fn start_network_threads(config: &NodeConfig) -> Result<NetworkThreads, StartErr
     let network = NetworkThreads::start(network_thread_count(config))
         .map_err(StartError::spawning("the network threads"))?;
     limit_cold_reads(usize::try_from(config.broker.num_io_threads).unwrap_or(1));
-    read_aside(run_blocking);
+    set_blocking_runner(run_blocking);
     Ok(network)
 }
 
@@ -475,7 +475,7 @@ impl Serving {
         }));
 
         broker.loggers().on_change(Box::new(logging::follow));
-        broker.ask_about_log_dirs(Box::new(log_dirs::facts));
+        broker.set_log_dir_facts_query(Box::new(log_dirs::facts));
 
         if let Some(total) = crate::memory_limit::total() {
             broker

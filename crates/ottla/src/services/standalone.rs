@@ -143,7 +143,7 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
             .collect();
         println!("{addresses}cluster {cluster}");
 
-        runtimes[0].block_on(kafka_tools::connect::told_to_end());
+        runtimes[0].block_on(kafka_tools::connect::shutdown_signal());
         for (stop, runtime) in running.into_iter().rev() {
             let stopped = async { tokio::time::timeout(std::time::Duration::from_secs(30), stop).await };
             runtime.block_on(stopped).map_err(|_| ServiceError::StopTimeout)?;

@@ -131,7 +131,7 @@ impl Broker {
     }
 
     /// Updates the rates of [`Self::activity`], and logs the records that were lost. Call this about once a second.
-    pub fn keep_accounts(&self, now: base::time::MonoTime) {
+    pub fn tick_activity_and_log_losses(&self, now: base::time::MonoTime) {
         self.activity.tick(self.metrics(), now);
         for dir in self.log_dirs() {
             dir.losses.flush();

@@ -25,7 +25,7 @@ pub enum Submission {
     /// A request for the active controller, forwarded if that is another node.
     Active(ControllerRequest, OnReply),
     /// A request for this node's controller, which fails with NOT_CONTROLLER if it is not active.
-    Here(ControllerRequest, OnReply),
+    Local(ControllerRequest, OnReply),
     /// The heartbeat connection of this broker and broker epoch has closed.
     Silent(NodeId, BrokerEpoch),
     /// A KRaft request from another replica of the metadata log: Fetch, FetchSnapshot, Vote, BeginQuorumEpoch

@@ -49,7 +49,7 @@ struct FailoverState {
 
 impl Failover {
     /// Marks a leader as suspected, because a working connection to it has just broken.
-    pub fn doubt(&self, leader: NodeId, now: Now) {
+    pub fn suspect_leader(&self, leader: NodeId, now: Now) {
         let mut state = self.state();
         state.delayed.retain(|delayed| delayed.strong_count() > 0);
         state.suspected_until.insert(leader, now.mono.plus_ms(SUSPECT_MS));

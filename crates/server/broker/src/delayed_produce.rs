@@ -289,7 +289,7 @@ impl ProducePart {
 
         let fill = |response: &mut PartitionProduceResponse| {
             fill_error(response, refusal.code);
-            if refusal.tells_log_start_offset {
+            if refusal.includes_log_start_offset {
                 response.log_start_offset = log_start.0;
             }
             response.error_message = refusal.message;

@@ -209,7 +209,7 @@ impl Call<'_> {
 
         // A request on a controller listener is for that controller and is not forwarded.
         let submission = match connection.listener.is_controller {
-            true => Submission::Here(request, on_reply),
+            true => Submission::Local(request, on_reply),
             false => Submission::Active(request, on_reply),
         };
         self.broker.controller().push(submission);

@@ -142,7 +142,7 @@ impl LogDirs {
             audit.home.observe(&error);
         }
         for (dir, state) in self.locked.iter().filter(|(_, state)| state.is_online()) {
-            if let Err(error) = dir.note_broker(broker) {
+            if let Err(error) = dir.record_broker(broker) {
                 state.observe(&error);
             }
         }

@@ -120,7 +120,7 @@ impl LeaderAndIsr {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
     /// All replicas are in sync, or this node is not the leader.
-    Whole = 0,
+    FullyReplicated = 0,
     /// Some replicas are out of sync.
     UnderReplicated = 1,
     /// Some replicas are out of sync, and the ISR has exactly `min.insync.replicas` members.
@@ -131,10 +131,10 @@ pub enum Health {
 
 impl Health {
     fn of(leader_and_isr: &LeaderAndIsr) -> Self {
-        let Role::Leader { in_sync, replicas } = &leader_and_isr.role else { return Self::Whole };
+        let Role::Leader { in_sync, replicas } = &leader_and_isr.role else { return Self::FullyReplicated };
         match in_sync.len() + 1 {
             count if count < leader_and_isr.min_in_sync => Self::UnderMinIsr,
-            _ if in_sync.len() >= replicas.len() => Self::Whole,
+            _ if in_sync.len() >= replicas.len() => Self::FullyReplicated,
             count if count == leader_and_isr.min_in_sync => Self::AtMinIsr,
             _ => Self::UnderReplicated,
         }
@@ -520,13 +520,13 @@ impl PartitionShared {
         *self.relayed_log.lock() = log;
     }
 
-    /// Returns the ISR state; always [`Health::Whole`] on a follower.
+    /// Returns the ISR state; always [`Health::FullyReplicated`] on a follower.
     pub fn health(&self) -> Health {
         match self.health.load(Ordering::Relaxed) {
             1 => Health::UnderReplicated,
             2 => Health::AtMinIsr,
             3 => Health::UnderMinIsr,
-            _ => Health::Whole,
+            _ => Health::FullyReplicated,
         }
     }
 

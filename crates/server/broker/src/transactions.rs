@@ -69,7 +69,7 @@ impl TransactionCoordinators {
         let (shared_broker, owned_id) = (broker.clone(), id.to_owned());
         let first = operation(None);
         let on_first_reply: OnReply<Reply> = Box::new(move |reply| {
-            if reply != Ok(Reply::WantsProducerId) {
+            if reply != Ok(Reply::NeedsProducerId) {
                 return on_reply(reply);
             }
 
@@ -115,6 +115,6 @@ fn settings(broker: &Broker, image: &Image) -> Settings {
         abort_interval_ms: config.transaction_abort_timed_out_transaction_cleanup_interval_ms,
         expiration_ms: config.transactional_id_expiration_ms,
         expiry_interval_ms: config.transaction_remove_expired_transaction_cleanup_interval_ms,
-        patience_ms: config.add_partitions_to_txn_retry_backoff_max_ms,
+        park_timeout_ms: config.add_partitions_to_txn_retry_backoff_max_ms,
     }
 }

@@ -446,12 +446,12 @@ impl MetadataReplica {
                 quorum::Effect::Replicate(bytes) => self.replicate(bytes, now)?,
                 quorum::Effect::Follow(offset) => {
                     self.leader_high_watermark = offset;
-                    if let Some(offset) = self.quorum.follow_to(offset) {
+                    if let Some(offset) = self.quorum.follow_high_watermark(offset) {
                         self.commit(offset);
                     }
                 }
                 quorum::Effect::Truncate { epoch, end } => self.truncate(epoch, end, now)?,
-                quorum::Effect::TakeSnapshot(id, bytes) => self.install_snapshot(id, bytes, now)?,
+                quorum::Effect::InstallSnapshot(id, bytes) => self.install_snapshot(id, bytes, now)?,
             }
         }
         Ok(())

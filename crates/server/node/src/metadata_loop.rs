@@ -453,7 +453,7 @@ impl Metadata {
                 }
                 Ok(())
             }
-            Submission::Here(request, on_reply) => {
+            Submission::Local(request, on_reply) => {
                 self.submit_locally(request, LocalRequest { on_reply, retry: None });
                 Ok(())
             }
@@ -512,7 +512,7 @@ impl Metadata {
     fn fence_dead_broker(&self, id: NodeId, epoch: BrokerEpoch) {
         tracing::warn!(broker = %id, "fencing a broker whose process has exited");
         let on_reply = Box::new(|response| tracing::debug!(?response, "a dead broker is fenced"));
-        self.handle.push(Submission::Here(ControllerRequest::internal(exit_heartbeat(id, epoch)), on_reply));
+        self.handle.push(Submission::Local(ControllerRequest::internal(exit_heartbeat(id, epoch)), on_reply));
     }
 
     /// Returns the timeout of this node's internal requests, in ms.

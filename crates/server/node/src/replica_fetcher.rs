@@ -435,7 +435,7 @@ impl ReplicaFetcher {
             }
             Completion::Fetched(other) => {
                 if other.is_err() && std::mem::take(&mut leader.has_responded) {
-                    self.broker.failover().doubt(id, now);
+                    self.broker.failover().suspect_leader(id, now);
                 }
                 let refusal = other.as_ref().ok().map(|response| response.error_code);
                 tracing::debug!(leader = %id, ?refusal, failure = ?other.err(), "a fetch from the leader failed");

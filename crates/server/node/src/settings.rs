@@ -215,7 +215,7 @@ pub fn controller_endpoints(config: &NodeConfig) -> Vec<Endpoint> {
         host: listener.host.unwrap_or_default(),
         port: listener.port,
     };
-    config.controllers_as_told().into_iter().map(endpoint).collect()
+    config.advertised_controller_listeners().into_iter().map(endpoint).collect()
 }
 
 /// Returns this node's ControllerRegistration request.

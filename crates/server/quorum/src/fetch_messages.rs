@@ -134,7 +134,7 @@ pub enum Payload {
     /// The fetch offset precedes the leader's log: the follower must fetch this snapshot.
     FetchSnapshot(SnapshotId),
     /// A chunk of a snapshot.
-    Part {
+    SnapshotChunk {
         /// The snapshot's id.
         id: SnapshotId,
         /// The snapshot's total size in bytes.
@@ -316,7 +316,7 @@ impl RaftResponse {
 
         let code = partition.error_code;
         let content = match code {
-            ErrorCode::NONE => Payload::Part {
+            ErrorCode::NONE => Payload::SnapshotChunk {
                 id: SnapshotId {
                     end_offset: Offset(partition.snapshot_id.end_offset),
                     epoch: LeaderEpoch(partition.snapshot_id.epoch),
@@ -456,7 +456,7 @@ impl RaftResponse {
         };
 
         match self.content {
-            Payload::Nothing | Payload::Part { .. } | Payload::Vote(_) | Payload::Versions(_) => {}
+            Payload::Nothing | Payload::SnapshotChunk { .. } | Payload::Vote(_) | Payload::Versions(_) => {}
             Payload::Batches { bytes, high_watermark } => {
                 partition.high_watermark = high_watermark.map_or(-1, |offset| offset.0);
                 partition.records = Some(Piece::Memory(bytes));
@@ -501,7 +501,7 @@ impl RaftResponse {
             ..Default::default()
         };
 
-        if let Payload::Part { id, size, position, bytes } = self.content {
+        if let Payload::SnapshotChunk { id, size, position, bytes } = self.content {
             partition.snapshot_id =
                 fetch_snapshot_response::SnapshotId { end_offset: id.end_offset.0, epoch: id.epoch.0 };
             partition.size = i64::try_from(size).unwrap_or(i64::MAX);

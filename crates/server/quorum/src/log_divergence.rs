@@ -28,7 +28,7 @@ impl LogRange {
     ///
     /// `end_of` returns the largest epoch in this log that does not exceed its argument, and the end offset of that
     /// epoch.
-    pub fn part(
+    pub fn divergence(
         &self,
         offset: Offset,
         last_epoch: LeaderEpoch,
@@ -63,7 +63,7 @@ impl LogRange {
 ///
 /// `own` is the largest local epoch that does not exceed `epoch`, with the end offset of that local epoch. If there is
 /// no such epoch, the whole log is truncated, to `log_start`.
-pub fn cut_at(
+pub fn truncation_offset(
     own: Option<(LeaderEpoch, Offset)>,
     epoch: LeaderEpoch,
     end: Offset,
@@ -85,7 +85,8 @@ mod tests {
         let (end, epoch) = (Offset(5), LeaderEpoch(1));
         let id = SnapshotId { end_offset: end, epoch };
         let log_range = LogRange { log_start: Offset::ZERO, log_end: Offset(9), snapshots: Some((id, id)) };
-        let part = |last_epoch| log_range.part(end, LeaderEpoch(last_epoch), |_| Some((epoch, end)));
-        assert_eq!((part(1), part(2)), (None, Some(Payload::Diverges { epoch, end })));
+        let divergence =
+            |last_epoch| log_range.divergence(end, LeaderEpoch(last_epoch), |_| Some((epoch, end)));
+        assert_eq!((divergence(1), divergence(2)), (None, Some(Payload::Diverges { epoch, end })));
     }
 }

@@ -20,7 +20,7 @@
 //!   and `start_election` increments the epoch.
 //! - This replica's high watermark never decreases while the process runs. The high watermark is unknown after
 //!   a restart, and a new leader's may be lower than the old leader's until the new leader commits a record of
-//!   its own epoch. `advance_high_watermark` and [`Quorum::follow_to`] ignore a lower offset, and
+//!   its own epoch. `advance_high_watermark` and [`Quorum::follow_high_watermark`] ignore a lower offset, and
 //!   `raise_high_watermark`, the field's only writer, asserts that the offset grows.
 //! - The leader counts each voter's log, including its own, only up to the fsynced offset. Apache Kafka's
 //!   leader counts its own log before the fsync, so Kafka can lose acknowledged records with a single voter.
@@ -130,11 +130,11 @@ pub enum Effect {
     Changed(u64, Result<(), Refusal>),
     /// The high watermark advanced: all records below this offset are committed.
     HighWatermark(Offset),
-    /// Append these fetched batches, then report the log end offset with [`Quorum::followed`].
+    /// Append these fetched batches, then report the log end offset with [`Quorum::on_log_replicated`].
     Replicate(Bytes),
-    /// Pass the leader's high watermark to [`Quorum::follow_to`], after appending the preceding batches.
+    /// Pass the leader's high watermark to [`Quorum::follow_high_watermark`], after appending the preceding batches.
     Follow(Offset),
-    /// Truncate the log at the divergence point (see [`crate::log_divergence::cut_at`]).
+    /// Truncate the log at the divergence point (see [`crate::log_divergence::truncation_offset`]).
     Truncate {
         /// The diverging epoch: the last one that both logs may share.
         epoch: LeaderEpoch,
@@ -142,7 +142,7 @@ pub enum Effect {
         end: Offset,
     },
     /// Install this fetched snapshot, replacing the log.
-    TakeSnapshot(SnapshotId, Vec<u8>),
+    InstallSnapshot(SnapshotId, Vec<u8>),
 }
 
 /// An outbound request to another replica.
@@ -151,7 +151,7 @@ pub struct OutboundRequest {
     /// The request number, to pass back with the response or failure.
     pub number: u64,
     /// The destination.
-    pub whom: Endpoint,
+    pub recipient: Endpoint,
     /// The request.
     pub body: RaftRequest,
 }
@@ -296,7 +296,7 @@ impl Quorum {
         self.last_request += 1;
         let number = self.last_request;
         if let Some((destination, body)) = self.next_api_versions_request(number) {
-            return Some(OutboundRequest { number, whom: destination, body });
+            return Some(OutboundRequest { number, recipient: destination, body });
         }
 
         // A replica that fetches has no round of requests. In every other role, the round selects the next voter.
@@ -307,7 +307,7 @@ impl Quorum {
                 let request = self.next_fetch(now).or_else(|| self.next_membership_request(number, now));
                 return request.map(|(destination, body)| OutboundRequest {
                     number,
-                    whom: destination,
+                    recipient: destination,
                     body,
                 });
             }
@@ -335,7 +335,7 @@ impl Quorum {
                 is_pre_vote,
             }),
         };
-        Some(OutboundRequest { number, whom: destination, body })
+        Some(OutboundRequest { number, recipient: destination, body })
     }
 
     /// Handles the response to request `number`.
@@ -423,14 +423,14 @@ impl Quorum {
     ///
     /// # Errors
     /// The record holds an invalid voter set.
-    pub fn take_control(&mut self, offset: Offset, record: &ControlRecord) -> Result<(), Error> {
+    pub fn apply_control_record(&mut self, offset: Offset, record: &ControlRecord) -> Result<(), Error> {
         self.history.take(offset, record)
     }
 
     /// Replaces the voter history and log end offset, after truncation or after installing a snapshot.
     pub fn reloaded(&mut self, history: VoterHistory, log_end: Offset, last_epoch: LeaderEpoch) {
         self.history = history;
-        self.followed(log_end, last_epoch);
+        self.on_log_replicated(log_end, last_epoch);
     }
 
     /// Returns this replica's key, endpoints and supported `kraft.version` range.

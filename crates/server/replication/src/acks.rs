@@ -64,7 +64,7 @@ pub struct ReplicaEnds {
 
 /// Returns the end offset that must pass a Produce request's last record before the response is sent, or
 /// `None` for `acks=0`.
-pub fn answering_end(acks: Acks, durability: Durability, ends: ReplicaEnds) -> Option<Offset> {
+pub fn acknowledgement_offset(acks: Acks, durability: Durability, ends: ReplicaEnds) -> Option<Offset> {
     match (acks, durability) {
         (Acks::None, _) => None,
         (Acks::Leader, Durability::Written) => Some(ends.log_end),
@@ -89,7 +89,11 @@ mod tests {
     fn each_acks_level_waits_for_its_offset() {
         let ends = ReplicaEnds { log_end: Offset(30), durable_end: Offset(20), high_watermark: Offset(10) };
         let check = |acks, durability, expect: Option<i64>| {
-            assert_eq!(answering_end(acks, durability, ends), expect.map(Offset), "{acks:?} {durability:?}");
+            assert_eq!(
+                acknowledgement_offset(acks, durability, ends),
+                expect.map(Offset),
+                "{acks:?} {durability:?}"
+            );
         };
         check(Acks::None, Durability::Written, None);
         check(Acks::None, Durability::Synced, None);

@@ -69,7 +69,7 @@ pub struct AppendRefusal {
     /// Per-record errors (KIP-467), if individual records caused the rejection.
     pub record_errors: Vec<RecordError>,
     /// Whether Kafka's response carries the log start offset for this error; otherwise it carries -1.
-    pub tells_log_start_offset: bool,
+    pub includes_log_start_offset: bool,
     /// A detailed reason, for the broker's own log.
     pub reason: String,
 }
@@ -101,7 +101,7 @@ impl AppendRefusal {
             code,
             message: None,
             record_errors: Vec::new(),
-            tells_log_start_offset: false,
+            includes_log_start_offset: false,
             reason: reason.into(),
         }
     }
@@ -109,7 +109,7 @@ impl AppendRefusal {
 
 impl From<ProducerRefusal> for AppendRefusal {
     fn from(refusal: ProducerRefusal) -> Self {
-        Self { tells_log_start_offset: true, ..Self::because(refusal.code, refusal.reason) }
+        Self { includes_log_start_offset: true, ..Self::because(refusal.code, refusal.reason) }
     }
 }
 

@@ -176,7 +176,7 @@ impl LogDir {
     ///
     /// # Errors
     /// An I/O operation failed.
-    pub fn note_broker(&self, broker: &Incarnation) -> Result<(), Error> {
+    pub fn record_broker(&self, broker: &Incarnation) -> Result<(), Error> {
         incarnation::write(&*self.disk, &self.path, broker)
     }
 

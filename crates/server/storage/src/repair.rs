@@ -225,7 +225,7 @@ fn bases(disk: &dyn Disk, dir: &Path) -> std::io::Result<Vec<Offset>> {
 
 /// Returns the default backup directory. That is a sibling of `dir`, because a log directory may contain only
 /// partition directories.
-pub fn default_kept(dir: &Path, now_ms: i64) -> PathBuf {
+pub fn default_backup_dir(dir: &Path, now_ms: i64) -> PathBuf {
     crate::file_names::with_suffix(dir, &format!(".repaired-{now_ms}"))
 }
 

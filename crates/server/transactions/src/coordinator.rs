@@ -124,8 +124,8 @@ impl LeaderState for TransactionCoordinator {
     ) -> Decision {
         let context = Context::new(&view, now);
         match operation {
-            TransactionRequest::InitProducerId { id, timeout_ms, had, fresh } => {
-                self.init_producer_id(context, &id, timeout_ms, had, fresh)
+            TransactionRequest::InitProducerId { id, timeout_ms, current_producer, new_id } => {
+                self.init_producer_id(context, &id, timeout_ms, current_producer, new_id)
             }
             TransactionRequest::AddPartitions { id, producer, partitions, version, may_wait } => {
                 let request = AddPartitionsRequest { ticket, producer, partitions, version };
@@ -135,8 +135,8 @@ impl LeaderState for TransactionCoordinator {
                 let code = add_partitions::verify(context.transactions.get(&id), producer, &partitions);
                 Decision::reply(Reply::Verified(code))
             }
-            TransactionRequest::EndTxn { id, producer, committed, version, fresh } => {
-                self.end_txn(context, &id, producer, committed, version, fresh)
+            TransactionRequest::EndTxn { id, producer, committed, version, new_id } => {
+                self.end_txn(context, &id, producer, committed, version, new_id)
             }
             TransactionRequest::MarkersWritten { coordinator_epoch, .. }
                 if coordinator_epoch != context.epoch =>
@@ -185,7 +185,8 @@ impl LeaderState for TransactionCoordinator {
         self.prune_pending_markers(context);
 
         // Where all markers are written, the Complete record may have been rolled back: schedule it again.
-        let all_written = self.pending_markers.iter().filter(|(_, ending)| ending.untold.is_empty());
+        let all_written =
+            self.pending_markers.iter().filter(|(_, ending)| ending.missing_partitions.is_empty());
         let timers = all_written.map(|(id, _)| markers::arm_retry(id, now)).collect();
 
         let parked = std::mem::take(&mut self.parked).into_values().flatten();

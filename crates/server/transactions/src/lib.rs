@@ -57,4 +57,4 @@ pub type TopicPartition = (Arc<str>, i32);
 
 /// Transaction version 2 (KIP-890): every transaction ends with an epoch bump, and Produce adds partitions
 /// implicitly.
-pub const EPOCH_A_TRANSACTION: i16 = 2;
+pub const TRANSACTION_VERSION_2: i16 = 2;

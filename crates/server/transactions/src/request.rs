@@ -19,10 +19,10 @@ pub enum TransactionRequest {
         /// The transaction timeout, in milliseconds.
         timeout_ms: i32,
         /// The producer's current id and epoch, if it is recovering (KIP-360).
-        had: Option<Producer>,
+        current_producer: Option<Producer>,
         /// A newly allocated producer id, set when the request is resubmitted after
-        /// [`Reply::WantsProducerId`].
-        fresh: Option<ProducerId>,
+        /// [`Reply::NeedsProducerId`].
+        new_id: Option<ProducerId>,
     },
     /// AddPartitionsToTxn and AddOffsetsToTxn: adds partitions to the transaction.
     AddPartitions {
@@ -57,8 +57,8 @@ pub enum TransactionRequest {
         committed: bool,
         /// The client's transaction version: 0 or 2.
         version: i16,
-        /// A newly allocated producer id, set when the request is resubmitted after [`Reply::WantsProducerId`].
-        fresh: Option<ProducerId>,
+        /// A newly allocated producer id, set when the request is resubmitted after [`Reply::NeedsProducerId`].
+        new_id: Option<ProducerId>,
     },
     /// The result of a [`WriteMarkers`].
     MarkersWritten {
@@ -92,7 +92,7 @@ pub struct Settings {
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
     pub expiry_interval_ms: i32,
     /// `add.partitions.to.txn.retry.backoff.max.ms`: the longest that a [`TransactionRequest::AddPartitions`] stays parked.
-    pub patience_ms: i32,
+    pub park_timeout_ms: i32,
 }
 
 /// The coordinator's reply to a [`TransactionRequest`].
@@ -104,8 +104,8 @@ pub enum Reply {
     Added(ErrorCode),
     /// For VerifyPartitions: an error code for each partition, in request order.
     Verified(Vec<ErrorCode>),
-    /// The caller must allocate a producer id and resubmit the request with it as `fresh`.
-    WantsProducerId,
+    /// The caller must allocate a producer id and resubmit the request with it as `new_id`.
+    NeedsProducerId,
     /// For the broker's internal requests, which have no result.
     Done,
 }
@@ -133,5 +133,5 @@ pub struct Ending {
     /// The coordinator epoch: the leader epoch of the `__transaction_state` partition.
     pub coordinator_epoch: i32,
     /// The partitions that have no marker yet.
-    pub untold: BTreeSet<TopicPartition>,
+    pub missing_partitions: BTreeSet<TopicPartition>,
 }

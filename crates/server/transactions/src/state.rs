@@ -25,7 +25,7 @@ use imbl::{OrdMap, OrdSet};
 use machine::{Producer, ReplicatedState, Stamp};
 use protocol::records::transaction_log_value::{PartitionsSchema, TransactionLogValue};
 
-use crate::{EPOCH_A_TRANSACTION, Record, TopicPartition, TransactionalId};
+use crate::{Record, TRANSACTION_VERSION_2, TopicPartition, TransactionalId};
 
 /// At this epoch a producer gets a new producer id: the last epoch is reserved for fencing it.
 const EXHAUSTED_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
@@ -259,7 +259,7 @@ impl Transaction {
 
         let mut next = Self { version, ..self.updated_at(now) };
         next.state = if committed { State::PrepareCommit } else { State::PrepareAbort };
-        if fenced || version >= EPOCH_A_TRANSACTION {
+        if fenced || version >= TRANSACTION_VERSION_2 {
             // The epoch saturates only for a producer that already has the epoch reserved for fencing. That producer
             // gets a new id after this transaction.
             next.producer.epoch = ProducerEpoch(self.producer.epoch.0.saturating_add(1));

@@ -30,7 +30,7 @@ impl Harness {
             abort_interval_ms: 10_000,
             expiration_ms: 604_800_000,
             expiry_interval_ms: 3_600_000,
-            patience_ms: 100,
+            park_timeout_ms: 100,
         };
         let shard = Shard::new(Transactions::default(), TransactionCoordinator::new(settings));
         let now = Now { wall: WallTime(1_700_000_000_000), mono: MonoTime(0) };
@@ -57,12 +57,18 @@ impl Harness {
             ["another", "id", "inits"] => self.submit(TransactionRequest::InitProducerId {
                 id: "other".into(),
                 timeout_ms: 60_000,
-                had: None,
-                fresh: Some(ProducerId(7)),
+                current_producer: None,
+                new_id: Some(ProducerId(7)),
             }),
-            ["init", ref had @ ..] => {
-                let had = had.first().map(|had| producer(had));
-                self.submit(TransactionRequest::InitProducerId { id, timeout_ms: 60_000, had, fresh: None });
+            ["init", ref current_producer @ ..] => {
+                let current_producer =
+                    current_producer.first().map(|current_producer| producer(current_producer));
+                self.submit(TransactionRequest::InitProducerId {
+                    id,
+                    timeout_ms: 60_000,
+                    current_producer,
+                    new_id: None,
+                });
             }
             ["add", sender, version, ref partitions @ ..] => self.submit(TransactionRequest::AddPartitions {
                 id,
@@ -76,11 +82,11 @@ impl Harness {
                 producer: producer(sender),
                 committed: result == "commit",
                 version: version.parse().unwrap(),
-                fresh: None,
+                new_id: None,
             }),
             ["markers", result @ ("written" | "overtaken")] => {
                 for WriteMarkers { id, ending } in std::mem::take(&mut self.markers_in_flight) {
-                    let done = ending.untold.into_iter().collect();
+                    let done = ending.missing_partitions.into_iter().collect();
                     self.submit(TransactionRequest::MarkersWritten {
                         id,
                         producer: ending.producer,
@@ -159,11 +165,11 @@ impl Harness {
             let given = Some(ProducerId(self.next_id));
             self.next_id += 1;
             self.submit(match retry {
-                TransactionRequest::InitProducerId { id, timeout_ms, had, .. } => {
-                    TransactionRequest::InitProducerId { id, timeout_ms, had, fresh: given }
+                TransactionRequest::InitProducerId { id, timeout_ms, current_producer, .. } => {
+                    TransactionRequest::InitProducerId { id, timeout_ms, current_producer, new_id: given }
                 }
                 TransactionRequest::EndTxn { id, producer, committed, version, .. } => {
-                    TransactionRequest::EndTxn { id, producer, committed, version, fresh: given }
+                    TransactionRequest::EndTxn { id, producer, committed, version, new_id: given }
                 }
                 other => panic!("{other:?} wants no id"),
             });
@@ -190,12 +196,16 @@ impl Harness {
             match output {
                 Output::Append { .. } => {}
                 Output::Effect(markers) => {
-                    let Ending { producer, committed, untold, .. } = &markers.ending;
+                    let Ending { producer, committed, missing_partitions, .. } = &markers.ending;
                     let result = if *committed { "commit" } else { "abort" };
-                    self.observed.push(format!("> {result} {} in {}", show(*producer), untold.len()));
+                    self.observed.push(format!(
+                        "> {result} {} in {}",
+                        show(*producer),
+                        missing_partitions.len()
+                    ));
                     self.markers_in_flight.push(markers);
                 }
-                Output::Reply(_, Ok(Reply::WantsProducerId)) => *wants_id = true,
+                Output::Reply(_, Ok(Reply::NeedsProducerId)) => *wants_id = true,
                 Output::Reply(_, Ok(Reply::Producer(Ok(producer)))) => self.observed.push(show(producer)),
                 Output::Reply(_, Ok(Reply::Producer(Err(code)) | Reply::Added(code))) => {
                     self.observed.push(code.name().unwrap_or("ok").to_owned());

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use base::ids::NodeId;
 use client::{Admin, ClientOptions, Secured};
-use terminal::configuration::{block_on, read_properties, told_to_end};
+use terminal::configuration::{block_on, read_properties, shutdown_signal};
 use terminal::console::Console;
 use terminal::failure::{Result, end, failed, usage};
 use tokio::sync::mpsc::unbounded_channel;
@@ -208,7 +208,7 @@ async fn serve(
     options.set("bootstrap.servers", &servers)?;
 
     // One signal listener serves the whole run, because a signal that arrived between two listeners would be lost.
-    let mut end = std::pin::pin!(told_to_end());
+    let mut end = std::pin::pin!(shutdown_signal());
     let admin = tokio::select! { admin = ready_with(options, nodes.len()) => admin?,
         () = &mut end => return Ok(()),
         () = nodes.ended() => return failed(nodes.why_ended()),

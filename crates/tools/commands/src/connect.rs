@@ -21,7 +21,7 @@ use connect::rest::Levels;
 use connect::standalone::{self, Surroundings, Worker};
 use connect::{Plugin, Properties, distributed};
 use terminal::configuration::block_on;
-pub use terminal::configuration::told_to_end;
+pub use terminal::configuration::shutdown_signal;
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, end, usage};
 
@@ -124,7 +124,7 @@ async fn add(worker: &Worker, file: &str, console: &mut Console) -> Result<()> {
 
 /// Runs the worker until SIGINT or SIGTERM.
 pub async fn run_until_signal(worker: Worker) {
-    told_to_end().await;
+    shutdown_signal().await;
     worker.stop().await;
 }
 

@@ -26,7 +26,7 @@ use crate::profile::{self, PROFILE, SETTING};
 const TOOL: Tool = Tool {
     name: "status",
     about: "Lists the problems of a cluster and its pipelines, causes first; exits with 0 if the brokers are healthy.",
-    flags: Flags::asking_nothing(&[
+    flags: Flags::allowing_no_arguments(&[
         switch("all", "Also fail for a problem of a connector, query, view or service."),
         letter('o', value("output", "String: text|json", "How the result is printed.")),
         letter('b', BOOTSTRAP),

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use terminal::console::Console;
 use terminal::failure::{Result, failed};
-use terminal::runtime::told_to_end;
+use terminal::runtime::shutdown_signal;
 
 use crate::StartCluster;
 
@@ -45,7 +45,7 @@ impl Watch {
             console.line(format_args!("The demo keeps running for the console. Ctrl-C ends it."));
             console.flush();
             self.is_holding.set(true);
-            told_to_end().await;
+            shutdown_signal().await;
         }
     }
 }

@@ -25,7 +25,7 @@ use super::{Common, LocalCluster, MEMBER, QUIET, SEED, count};
 use ledger::{Job, Ledger};
 pub(super) use worker::run as work;
 
-pub(super) const FLAGS: Flags = Flags::asking_nothing(&[
+pub(super) const FLAGS: Flags = Flags::allowing_no_arguments(&[
     value("nodes", "NUMBER", "Number of nodes to start. (default: 3)"),
     SEED,
     QUIET,

@@ -39,7 +39,7 @@ use commands::cluster::ports;
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, failed, usage};
 use terminal::flags::{Arguments, Flag, Flags, switch, value};
-use terminal::runtime::{block_on, told_to_end};
+use terminal::runtime::{block_on, shutdown_signal};
 
 pub use cluster::{LocalCluster, StartCluster, TO_CONTROLLER, start_local_cluster};
 pub use commands::cluster::NODE;
@@ -228,10 +228,10 @@ fn run_demo(
         is_holding: Default::default(),
     };
     let interrupted = async {
-        told_to_end().await;
+        shutdown_signal().await;
         // The first signal ends the wait of `--keep`, after which the demo cleans up.
         if host.is_holding.get() {
-            told_to_end().await;
+            shutdown_signal().await;
         }
     };
 

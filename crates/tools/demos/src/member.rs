@@ -21,7 +21,8 @@ use base::ids::Offset;
 use base::sync::Mutex;
 use client::error::Result as ClientResult;
 use client::{
-    Assignor, AutoOffsetReset, Consumer, ConsumerRecord, Membership, RebalanceListener, Told, TopicPartition,
+    Assignor, AutoOffsetReset, Consumer, ConsumerRecord, ListenerFuture, Membership, RebalanceListener,
+    TopicPartition,
 };
 use terminal::failure::{Result, failed};
 use terminal::runtime::block_on;
@@ -154,7 +155,11 @@ pub(super) fn write_to_driver(lines: &str) {
 struct WorkListener(Shared);
 
 impl RebalanceListener for WorkListener {
-    fn assigned<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn assigned<'a>(
+        &'a mut self,
+        consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         Box::pin(async move {
             if partitions.is_empty() {
                 return Ok(());
@@ -174,7 +179,11 @@ impl RebalanceListener for WorkListener {
         })
     }
 
-    fn revoked<'a>(&'a mut self, _consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn revoked<'a>(
+        &'a mut self,
+        _consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         Box::pin(async move {
             let mut line = "gone".to_owned();
             for partition in partitions {

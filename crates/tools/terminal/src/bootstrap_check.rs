@@ -38,7 +38,7 @@ pub async fn connect(mut options: Secured, console: &mut Console) -> Result<Admi
 ///
 /// # Errors
 /// Those of [`connect`], or both brokers and controllers are given.
-pub async fn connect_as_told(
+pub async fn connect_to_brokers_or_controllers(
     arguments: &Arguments,
     mut options: Secured,
     console: &mut Console,

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 pub use crate::runtime::block_on;
-pub use crate::runtime::told_to_end;
+pub use crate::runtime::shutdown_signal;
 use base::text::decode;
 use client::{ClientOptions, Secured};
 use security::config_providers::{self, resolve_file};
@@ -118,7 +118,7 @@ pub fn client_options(arguments: &Arguments, console: &mut Console) -> Result<Se
 }
 
 /// Prints on standard output that `flag` is deprecated in favour of `--command-config`.
-pub fn say_replaced(flag: &str, arguments: &Arguments, console: &mut Console) {
+pub fn print_deprecation(flag: &str, arguments: &Arguments, console: &mut Console) {
     if arguments.has(flag) {
         console.line(format_args!(
             "Option --{flag} has been deprecated and will be removed in a future version. Use --command-config instead."

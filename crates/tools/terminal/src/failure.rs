@@ -30,7 +30,7 @@ impl Failure {
 impl Failure {
     /// Prints the error on standard output, as some of Kafka's tools do. A hint goes to standard error, because
     /// Kafka's output has none.
-    pub fn among_data(self, prefix: &str, console: &mut Console) -> Self {
+    pub fn print_to_stdout(self, prefix: &str, console: &mut Console) -> Self {
         let Self::Error(text) = self else { return self };
         let (text, hint) = match text.split_once(HINT) {
             Some((text, hint)) => (text, Some(hint)),

@@ -116,7 +116,7 @@ impl Flags {
     }
 
     /// Like [`Self::of`], for a tool that also runs without arguments, if only to report what is missing.
-    pub const fn asking_nothing(flags: &'static [Flag]) -> Self {
+    pub const fn allowing_no_arguments(flags: &'static [Flag]) -> Self {
         Self { flags, needs_arguments: false, commands: &[] }
     }
 

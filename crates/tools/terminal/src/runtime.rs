@@ -11,7 +11,7 @@ pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
 }
 
 /// Waits for SIGINT or SIGTERM.
-pub async fn told_to_end() {
+pub async fn shutdown_signal() {
     let mut terminate = match signal(SignalKind::terminate()) {
         Ok(terminate) => terminate,
         // Without a handler, the signal's default action ends the process.

@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::record::TopicPartition;
 
 /// The boxed future that a [`RebalanceListener`] callback returns.
-pub type Told<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
+pub type ListenerFuture<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 
 /// Callbacks for partition assignment and revocation, like Java's `ConsumerRebalanceListener`. They run
 /// inside [`Consumer::poll`], [`Consumer::unsubscribe`] and [`Consumer::close`].
@@ -34,18 +34,30 @@ pub type Told<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 #[expect(unused_variables, reason = "the parameter names document the trait for implementors")]
 pub trait RebalanceListener: Send + Sync {
     /// Called before partitions are revoked. The consumer owns them until the future completes.
-    fn revoked<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn revoked<'a>(
+        &'a mut self,
+        consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         Box::pin(async { Ok(()) })
     }
 
     /// Called with the newly assigned partitions. The slice is empty if a rebalance added none.
-    fn assigned<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn assigned<'a>(
+        &'a mut self,
+        consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         Box::pin(async { Ok(()) })
     }
 
     /// Called when partitions were lost because the consumer is no longer a member. Their offsets cannot be
     /// committed. The default implementation calls [`RebalanceListener::revoked`].
-    fn lost<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn lost<'a>(
+        &'a mut self,
+        consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         self.revoked(consumer, partitions)
     }
 }

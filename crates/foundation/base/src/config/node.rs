@@ -192,7 +192,7 @@ impl NodeConfig {
 
     /// Returns the advertised controller listeners, each with a host. The one that brokers connect to is
     /// first.
-    pub fn controllers_as_told(&self) -> Vec<Listener> {
+    pub fn advertised_controller_listeners(&self) -> Vec<Listener> {
         let advertised_listener = |name: &String| {
             let own = self.controller_listeners().find(|listener| listener.name == *name)?;
             let advertised = self.advertised_controllers.iter().find(|listener| listener.name == *name);

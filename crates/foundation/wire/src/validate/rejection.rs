@@ -18,7 +18,7 @@ pub struct Refused {
     /// handles them individually.
     pub whole_request: bool,
     /// Whether the response carries the log start offset; otherwise it carries -1.
-    pub tells_log_start_offset: bool,
+    pub includes_log_start_offset: bool,
 }
 
 /// The error of one record.
@@ -33,7 +33,7 @@ pub struct RecordError {
 impl Refused {
     /// Returns a rejection with an error code, whose response carries the log start offset.
     pub(super) fn of(code: ErrorCode) -> Box<Self> {
-        Box::new(Self { tells_log_start_offset: true, ..*Self::without_log_start(code) })
+        Box::new(Self { includes_log_start_offset: true, ..*Self::without_log_start(code) })
     }
 
     /// Returns a rejection with an error code, whose response has the log start offset -1.
@@ -43,7 +43,7 @@ impl Refused {
             message: None,
             record_errors: Vec::new(),
             whole_request: false,
-            tells_log_start_offset: false,
+            includes_log_start_offset: false,
         })
     }
 

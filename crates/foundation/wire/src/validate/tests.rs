@@ -142,7 +142,7 @@ impl Answer {
     fn check_refused(&self, refused: &Refused) {
         assert_eq!(refused.code, self.code, "{}", self.title());
         if self.version >= 5 {
-            let start = if refused.tells_log_start_offset { "0" } else { "-1" };
+            let start = if refused.includes_log_start_offset { "0" } else { "-1" };
             assert_eq!(self.log_start_offset, start, "{}", self.title());
         }
         if self.version >= 8 {

@@ -22,7 +22,7 @@ static GAUGES: &[Gauge] = &[
     (
         "ottla_under_replicated_partitions",
         "Led partitions without all of their replicas in sync",
-        |observed| count(observed, |partition| partition.health() != Health::Whole),
+        |observed| count(observed, |partition| partition.health() != Health::FullyReplicated),
     ),
     (
         "ottla_at_min_isr_partition_count",

@@ -16,7 +16,7 @@ use protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnTopicResult,
 };
 use security::acl::Operation;
-use transactions::{EPOCH_A_TRANSACTION, Reply, TopicPartition, TransactionRequest};
+use transactions::{Reply, TRANSACTION_VERSION_2, TopicPartition, TransactionRequest};
 
 use crate::access::Rights;
 use crate::broker::Broker;
@@ -67,7 +67,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
 
         let (id, version) =
-            (transaction.transactional_id.clone(), if is_batch { EPOCH_A_TRANSACTION } else { 0 });
+            (transaction.transactional_id.clone(), if is_batch { TRANSACTION_VERSION_2 } else { 0 });
         let operation = operation_of(&transaction, partitions, version);
         let durable_topics = call.broker.durable_topics.clone();
         let on_reply = Box::new(move |reply| {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base::error_code::ErrorCode;
 use base::ids::{PartitionIndex, TopicId};
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use groups::Client;
 use groups::share::ShareGroupRequest;
 use net::session::Close;
@@ -39,7 +39,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             if exists.is_ok() {
                 start_offsets.insert((id, index), partition.start_offset.max(-1));
             }
-            let (error_code, error_message) = told(exists.map(|_| ()).map_err(Refusal::of));
+            let (error_code, error_message) = code_and_message(exists.map(|_| ()).map_err(Refusal::of));
             AlterShareGroupOffsetsResponsePartition { partition_index: index.0, error_code, error_message }
         });
         AlterShareGroupOffsetsResponseTopic {

@@ -2,7 +2,7 @@
 
 use base::error_code::ErrorCode;
 use base::ids::TopicId;
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use net::session::Close;
 use protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest;
 use protocol::messages::delete_share_group_offsets_response::{
@@ -44,7 +44,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                     .map_err(Refusal::of)
                     .and_then(|id| deleted.get(&id).ok_or_else(nothing)?.clone().map_or(Ok(id), Err));
                 let topic_id = result.as_ref().map_or(TopicId::ZERO, |id| *id).0;
-                let (error_code, error_message) = told(result.map(drop));
+                let (error_code, error_message) = code_and_message(result.map(drop));
                 DeleteShareGroupOffsetsResponseTopic { topic_name, topic_id, error_code, error_message }
             });
             DeleteShareGroupOffsetsResponse { responses: responses.collect(), ..Default::default() }

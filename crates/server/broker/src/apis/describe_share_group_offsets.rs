@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ::share::coordinator::Operation::ReadSummary;
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, PartitionIndex, TopicId};
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use groups::share::initialized_partitions;
 use net::session::Close;
 use protocol::messages::describe_share_group_offsets_request::{
@@ -83,7 +83,7 @@ fn error(id: &str, Refusal { code, message }: Refusal) -> Group {
 
 /// Returns a partition result without offsets.
 fn row(partition_index: i32, result: Result<(), ErrorCode>) -> Partition {
-    let (error_code, error_message) = told(result.map_err(Refusal::of));
+    let (error_code, error_message) = code_and_message(result.map_err(Refusal::of));
     Partition { partition_index, start_offset: -1, leader_epoch: 0, lag: -1, error_code, error_message }
 }
 

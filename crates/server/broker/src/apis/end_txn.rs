@@ -10,7 +10,7 @@ use net::session::Close;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::end_txn_response::EndTxnResponse;
 use security::acl::Operation;
-use transactions::{EPOCH_A_TRANSACTION, TransactionRequest, TransactionalId};
+use transactions::{TRANSACTION_VERSION_2, TransactionRequest, TransactionalId};
 
 use super::init_producer_id::producer_of_reply;
 use crate::handler_context::Call;
@@ -31,10 +31,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let id = TransactionalId::from(request.transactional_id.as_str());
     let producer =
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
-    let version = if call.context.header.api_version >= EPOCHS_FROM { EPOCH_A_TRANSACTION } else { 0 };
+    let version = if call.context.header.api_version >= EPOCHS_FROM { TRANSACTION_VERSION_2 } else { 0 };
     let committed = request.committed;
     let operation =
-        move |fresh| TransactionRequest::EndTxn { id: id.clone(), producer, committed, version, fresh };
+        move |new_id| TransactionRequest::EndTxn { id: id.clone(), producer, committed, version, new_id };
 
     let downgrade = call.error_downgrader();
     let on_reply = call.respond_later(move |reply| respond(producer_of_reply(reply).map_err(downgrade)));

@@ -29,9 +29,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.send_response(&respond(Err(code)));
     }
 
-    let had = Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
-    let has_id = had.id != ProducerId::NONE;
-    if has_id != (had.epoch != ProducerEpoch::NONE) {
+    let current_producer =
+        Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
+    let has_id = current_producer.id != ProducerId::NONE;
+    if has_id != (current_producer.epoch != ProducerEpoch::NONE) {
         return call.send_response(&respond(Err(ErrorCode::INVALID_REQUEST)));
     }
 
@@ -53,17 +54,17 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if request.keep_prepared_txn {
         return call.send_response(&respond(Err(ErrorCode::UNSUPPORTED_VERSION)));
     }
-    let (had, timeout_ms) = (has_id.then_some(had), request.transaction_timeout_ms);
+    let (current_producer, timeout_ms) = (has_id.then_some(current_producer), request.transaction_timeout_ms);
     if !(1..=call.broker.config().transaction_max_timeout_ms).contains(&timeout_ms) {
         return call.send_response(&respond(Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT)));
     }
 
     let transactional_id = TransactionalId::from(id);
-    let operation = move |fresh| TransactionRequest::InitProducerId {
+    let operation = move |new_id| TransactionRequest::InitProducerId {
         id: transactional_id.clone(),
         timeout_ms,
-        had,
-        fresh,
+        current_producer,
+        new_id,
     };
     let downgrade = call.error_downgrader();
     let on_reply = call.respond_later(move |reply| respond(producer_of_reply(reply).map_err(downgrade)));

@@ -1,7 +1,7 @@
 //! ShareAcknowledge: acknowledges records without fetching (KIP-932).
 
 use ::share::partition::Acknowledgement;
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use net::session::Close;
 use protocol::messages::share_acknowledge_request::ShareAcknowledgeRequest;
 use protocol::messages::share_acknowledge_response::{
@@ -66,7 +66,7 @@ fn response(
     let mut redirects = Redirects::new(broker);
     let partitions = result.partitions.into_iter().map(|(partition, result)| {
         let (leader_id, leader_epoch) = redirects.leader(partition, &result);
-        let (error_code, error_message) = told(result.acknowledge_error.map_or(Ok(()), Err));
+        let (error_code, error_message) = code_and_message(result.acknowledge_error.map_or(Ok(()), Err));
         (
             partition.0.0,
             PartitionData {

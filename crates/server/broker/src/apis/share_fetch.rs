@@ -2,7 +2,7 @@
 
 use ::share::partition::Acknowledgement;
 use base::ids::{PartitionIndex, TopicId};
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use net::session::Close;
 use protocol::messages::share_fetch_request::ShareFetchRequest;
 use protocol::messages::share_fetch_response::{
@@ -106,9 +106,9 @@ fn response(broker: &Broker, connection: &ConnectionContext, result: ShareRespon
     let mut redirects = Redirects::new(broker);
     let partitions = result.partitions.into_iter().map(|(partition, result)| {
         let (leader_id, leader_epoch) = redirects.leader(partition, &result);
-        let (error_code, error_message) = told(result.fetch_error.map_or(Ok(()), Err));
+        let (error_code, error_message) = code_and_message(result.fetch_error.map_or(Ok(()), Err));
         let (acknowledge_error_code, acknowledge_error_message) =
-            told(result.acknowledge_error.map_or(Ok(()), Err));
+            code_and_message(result.acknowledge_error.map_or(Ok(()), Err));
         let data = PartitionData {
             partition_index: partition.1.0,
             error_code,

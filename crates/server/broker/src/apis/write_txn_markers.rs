@@ -13,7 +13,7 @@ use protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     WriteTxnMarkersResponse,
 };
-use transactions::EPOCH_A_TRANSACTION;
+use transactions::TRANSACTION_VERSION_2;
 
 use crate::gather::gather;
 use crate::handler_context::Call;
@@ -58,7 +58,7 @@ fn marker_of(marker: &WritableTxnMarker) -> Marker {
         },
         coordinator_epoch: marker.coordinator_epoch,
         committed: marker.transaction_result,
-        is_epoch_new: i16::from(marker.transaction_version) >= EPOCH_A_TRANSACTION,
+        is_epoch_new: i16::from(marker.transaction_version) >= TRANSACTION_VERSION_2,
     }
 }
 

@@ -42,7 +42,7 @@ impl Broker {
     }
 
     /// Sets the function that queries disk space. Without one, sizes are reported as unknown.
-    pub fn ask_about_log_dirs(&self, find: FindLogDirFacts) {
+    pub fn set_log_dir_facts_query(&self, find: FindLogDirFacts) {
         // A second call changes nothing.
         let _ = self.directories.facts.set(find);
     }

@@ -34,7 +34,7 @@ use base::error_code::ErrorCode;
 use base::ids::{NodeId, Offset, ProducerId};
 use base::time::{MonoTime, Now};
 use machine::{Marker, Producer};
-use replication::acks::{Acks, Durability, ReplicaEnds, answering_end};
+use replication::acks::{Acks, Durability, ReplicaEnds, acknowledgement_offset};
 use replication::follower_progress::Followers;
 use storage::Ends;
 use storage::append::{AppendRefusal, Appended};
@@ -608,7 +608,7 @@ impl HostedReplica {
                 "pending appends are sorted by offset"
             );
             while let Some(first) = queue.front() {
-                let end = answering_end(first.acks, durability, ends);
+                let end = acknowledgement_offset(first.acks, durability, ends);
                 if end.is_some_and(|end| end < first.needed) {
                     break;
                 }

@@ -150,7 +150,7 @@ impl Shard {
                         AppendRefusal::of(earlier.unwrap_or(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
                     let log_start =
                         self.get(slot).map_or(base::ids::Offset::NONE, |replica| replica.log_start());
-                    let refusal = AppendRefusal { tells_log_start_offset: true, ..refusal };
+                    let refusal = AppendRefusal { includes_log_start_offset: true, ..refusal };
                     append.appender.refuse_at(log_start, refusal, effects);
                 }
                 Ok(()) => self.stage(append, now, effects),

@@ -8,7 +8,7 @@ use ::share::coordinator::{Operation, Outcome};
 use ::share::state::State;
 use ::share::{Key, from_wire_batches, to_wire_batches};
 use base::ids::{PartitionIndex, TopicId};
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use protocol::api::ApiKey;
 use protocol::messages::{
     delete_share_group_state_request as delete, delete_share_group_state_response as deleted,
@@ -124,7 +124,7 @@ pub(crate) fn encode_response(
     macro_rules! response {
         ($api:ident, $module:ident::{$response:ident, $topic:ident}, $state:pat => {$($field:ident: $value:expr),*}) => {{
             let partitions = outcomes.map(|((topic, index), outcome)| {
-                let (error_code, error_message) = told(outcome.as_ref().map(drop).map_err(Refusal::clone));
+                let (error_code, error_message) = code_and_message(outcome.as_ref().map(drop).map_err(Refusal::clone));
                 // An error result has the defaults of its message.
                 let $state = outcome.unwrap_or_else(|_| State::new(0, 0, 0, -1, Vec::new()));
                 (topic.0, $module::PartitionResult { partition: index.0, error_code, error_message, $($field: $value),* })

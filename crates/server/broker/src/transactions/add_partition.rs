@@ -11,7 +11,7 @@ use protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use protocol::request::{Request, Response};
-use transactions::{EPOCH_A_TRANSACTION, Reply, TRANSACTIONS_TOPIC, TopicPartition, TransactionRequest};
+use transactions::{Reply, TRANSACTION_VERSION_2, TRANSACTIONS_TOPIC, TopicPartition, TransactionRequest};
 
 use super::TransactionCoordinators;
 use crate::broker::Broker;
@@ -66,7 +66,7 @@ impl AddPartitionRequest {
                 id: id.clone(),
                 producer,
                 partitions: vec![partition],
-                version: EPOCH_A_TRANSACTION,
+                version: TRANSACTION_VERSION_2,
                 may_wait: true,
             },
             false => {

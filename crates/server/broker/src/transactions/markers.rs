@@ -20,7 +20,7 @@ use protocol::messages::write_txn_markers_request::{
 };
 use protocol::request::{Request, Response};
 use replication::acks::Acks;
-use transactions::{EPOCH_A_TRANSACTION, Ending, TopicPartition, TransactionRequest, WriteMarkers};
+use transactions::{Ending, TRANSACTION_VERSION_2, TopicPartition, TransactionRequest, WriteMarkers};
 
 use crate::broker::Broker;
 use crate::coordinator_runtime::{Event, marker_batch};
@@ -36,7 +36,7 @@ pub(super) fn write(
     WriteMarkers { id, ending }: WriteMarkers,
     now: Now,
 ) {
-    let remaining: Vec<TopicPartition> = ending.untold.iter().cloned().collect();
+    let remaining: Vec<TopicPartition> = ending.missing_partitions.iter().cloned().collect();
     let (marker, owner) = (marker_of(&ending), broker.clone());
     let (partitions, producer, coordinator_epoch) =
         (remaining.clone(), ending.producer, ending.coordinator_epoch);
@@ -114,7 +114,7 @@ fn marker_of(ending: &Ending) -> Marker {
         producer: ending.producer,
         coordinator_epoch: ending.coordinator_epoch,
         committed: ending.committed,
-        is_epoch_new: ending.version >= EPOCH_A_TRANSACTION,
+        is_epoch_new: ending.version >= TRANSACTION_VERSION_2,
     }
 }
 

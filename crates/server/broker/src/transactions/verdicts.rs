@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use protocol::messages::list_transactions_request::OpenTransaction;
 use protocol::messages::list_transactions_response::ListTransactionsResponse;
-use transactions::{EPOCH_A_TRANSACTION, State, Transaction, Transactions};
+use transactions::{State, TRANSACTION_VERSION_2, Transaction, Transactions};
 
 use crate::broker::Broker;
 use crate::gather::gather;
@@ -37,7 +37,7 @@ impl Verdict {
             .get(open.topic.as_str())
             .is_some_and(|indexes| indexes.contains(&open.partition_index));
         // Before version 2, a producer's transactions share an epoch, so the last outcome may be that of another one.
-        let is_same = transaction.version >= EPOCH_A_TRANSACTION
+        let is_same = transaction.version >= TRANSACTION_VERSION_2
             && transaction.producer.id.0 == open.producer_id
             && Some(transaction.producer.epoch.0) == open.producer_epoch.checked_add(1);
         match transaction.state {

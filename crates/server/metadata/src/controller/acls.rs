@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use base::error_code::ErrorCode;
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use protocol::messages::create_acls_request::CreateAclsRequest;
 use protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
 use protocol::messages::delete_acls_request::DeleteAclsRequest;
@@ -46,8 +46,9 @@ pub(super) fn create(
             ..Default::default()
         };
         let acl = acl_of(&record);
-        let (error_code, error_message) =
-            told(check_request(has_authorizer, request.creations.len()).and_then(|()| validate(image, &acl)));
+        let (error_code, error_message) = code_and_message(
+            check_request(has_authorizer, request.creations.len()).and_then(|()| validate(image, &acl)),
+        );
 
         if error_code.is_none()
             && let Some(id) = copied.remove(&acl)

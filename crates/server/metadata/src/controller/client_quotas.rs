@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, OpData};
 use protocol::messages::alter_client_quotas_response::{AlterClientQuotasResponse, EntityData, EntryData};
 use protocol::metadata_record::MetadataRecord;
@@ -35,7 +35,7 @@ pub(super) fn alter(
             Err("Ignoring duplicate entity".to_owned())
         };
         let (error_code, error_message) =
-            told(check_record_count(count).and(checked.map_err(Refusal::invalid_request)));
+            code_and_message(check_record_count(count).and(checked.map_err(Refusal::invalid_request)));
 
         if error_code.is_none() && !request.validate_only {
             let changes = entry

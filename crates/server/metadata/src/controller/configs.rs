@@ -12,7 +12,7 @@ use base::config::definition::{Definition, Kind};
 use base::config::{BROKER, GROUP, Properties, TOPIC, Table};
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use base::time::WallTime;
 use protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
 use protocol::messages::alter_configs_response::{self, AlterConfigsResponse};
@@ -128,7 +128,7 @@ impl AlterConfigs<'_> {
     ) -> (Vec<MetadataRecord>, impl Iterator<Item = (ErrorCode, Option<String>)> + use<>) {
         fail_all_if_message_too_long(&mut results, &mut records);
         let records = if validate_only { Vec::new() } else { self.with_cleared_elr(records) };
-        (records, results.into_iter().map(told))
+        (records, results.into_iter().map(code_and_message))
     }
 
     /// Adds the records of one resource of an IncrementalAlterConfigs.

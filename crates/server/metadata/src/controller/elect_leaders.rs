@@ -5,7 +5,7 @@
 
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, PartitionIndex};
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use protocol::messages::elect_leaders_response::{
     ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
@@ -31,7 +31,7 @@ pub(crate) fn elect_leaders(
     let mut records = Vec::new();
     let mut elect_one = |topic: &str, index: i32| {
         let elected = elect(image, topic, PartitionIndex(index), election_type, defaults);
-        let (error_code, error_message) = told(elected.map(|record| records.push(record)));
+        let (error_code, error_message) = code_and_message(elected.map(|record| records.push(record)));
         PartitionResult { partition_id: index, error_code, error_message }
     };
     let results: Vec<_> = match &request.topic_partitions {

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use base::error_code::ErrorCode;
 use base::ids::{NodeId, PartitionIndex};
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition,
 };
@@ -37,7 +37,7 @@ pub(crate) fn alter(
     let mut records = Vec::new();
     let mut of_partition = |name: &str, wanted: &ReassignablePartition| {
         let altered = alter_one(image, name, wanted, may_resize, defaults);
-        let (error_code, error_message) = told(altered.map(|record| records.extend(record)));
+        let (error_code, error_message) = code_and_message(altered.map(|record| records.extend(record)));
         ReassignablePartitionResponse { partition_index: wanted.partition_index, error_code, error_message }
     };
     let responses = request.topics.iter().map(|topic| ReassignableTopicResponse {

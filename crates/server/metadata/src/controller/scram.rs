@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::error_code::ErrorCode;
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -55,7 +55,7 @@ pub(super) fn alter(
     let mut results = Vec::new();
     for (user, change) in by_user {
         let (error_code, error_message) =
-            told(check_record_count(count).and(change).map(|record| records.push(record)));
+            code_and_message(check_record_count(count).and(change).map(|record| records.push(record)));
         results.push(AlterUserScramCredentialsResult { user: user.clone(), error_code, error_message });
     }
     (records, AlterUserScramCredentialsResponse { results, ..Default::default() })

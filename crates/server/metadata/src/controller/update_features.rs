@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use base::error_code::ErrorCode;
 use base::ids::NodeId;
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::messages::update_features_response::{UpdatableFeatureResult, UpdateFeaturesResponse};
 use protocol::metadata_record::MetadataRecord;
@@ -78,7 +78,7 @@ impl UpdateFeatures<'_> {
             );
             Refusal::new(refusal.code, message)
         };
-        let (error_code, error_message) = told(outcome.map_err(for_all_features));
+        let (error_code, error_message) = code_and_message(outcome.map_err(for_all_features));
 
         // Up to version 1 the response also has a result per feature. Those results are set only on success.
         let results = request.feature_updates.iter().filter(|_| error_code == ErrorCode::NONE);

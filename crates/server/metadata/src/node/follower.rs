@@ -54,7 +54,7 @@ impl MetadataReplica {
     /// Returns the next Raft request to send; call it until it returns `None`. Report each result to
     /// [`MetadataReplica::on_response`].
     pub fn next_request(&mut self, now: Now) -> Option<Message> {
-        let OutboundRequest { number, whom: to, mut body } = self.quorum.next_request(now)?;
+        let OutboundRequest { number, recipient: to, mut body } = self.quorum.next_request(now)?;
         self.committed.redirect(number, &mut body, &self.log);
         let sender = RequestSender {
             cluster_id: self.settings.cluster_id.clone(),
@@ -129,7 +129,7 @@ impl MetadataReplica {
             last_epoch = batch.epoch;
             self.replay(batch, records)?;
         }
-        self.quorum.followed(end, last_epoch);
+        self.quorum.on_log_replicated(end, last_epoch);
         Ok(())
     }
 
@@ -152,7 +152,7 @@ impl MetadataReplica {
         let path = || self.log.dir().to_path_buf();
         if let Content::Control(controls) = &batch.content {
             for (offset, record) in controls {
-                let taken = self.quorum.take_control(*offset, record);
+                let taken = self.quorum.apply_control_record(*offset, record);
                 taken.map_err(|error| Error::Quorum { path: path(), error })?;
             }
             self.shard.skip_to(batch.end);
@@ -176,7 +176,7 @@ impl MetadataReplica {
     /// Truncates the log where it diverges from the leader's, and reloads the state.
     pub(super) fn truncate(&mut self, epoch: LeaderEpoch, end: Offset, now: Now) -> Result<(), Error> {
         let own = self.log.reader().end_offset_for_epoch(epoch);
-        let to = log_divergence::cut_at(own, epoch, end, self.log.ends().log_start);
+        let to = log_divergence::truncation_offset(own, epoch, end, self.log.ends().log_start);
         self.check_keeps_committed(to)?;
         if self.quorum.high_watermark().is_none() && to < self.inherited_end {
             // The recorded high watermark may be stale, so an earlier process may have seen these records committed.

@@ -113,7 +113,9 @@ impl MetadataReplica {
                 ErrorCode::NONE => {
                     self.record_fetch(request, None, now)?;
                     match self.files.read_chunk(id, position, request.max_bytes)? {
-                        Ok((size, bytes)) => (ErrorCode::NONE, Payload::Part { id, size, position, bytes }),
+                        Ok((size, bytes)) => {
+                            (ErrorCode::NONE, Payload::SnapshotChunk { id, size, position, bytes })
+                        }
                         Err(code) => (code, Payload::Nothing),
                     }
                 }
@@ -149,7 +151,8 @@ impl MetadataReplica {
         let log_range = LogRange { log_start: ends.log_start, log_end: ends.log_end, snapshots };
 
         let reader = self.log.reader();
-        if let Some(redirect) = log_range.part(offset, last_epoch, |epoch| reader.end_offset_for_epoch(epoch))
+        if let Some(redirect) =
+            log_range.divergence(offset, last_epoch, |epoch| reader.end_offset_for_epoch(epoch))
         {
             self.record_fetch(request, None, now)?;
             return Ok(redirect);

@@ -2,7 +2,7 @@
 //! upgrade of `kraft.version`.
 
 use base::error_code::ErrorCode;
-use base::refusal::{Refusal, told};
+use base::refusal::{Refusal, code_and_message};
 use base::time::Now;
 use protocol::messages::add_raft_voter_response::AddRaftVoterResponse;
 use protocol::messages::remove_raft_voter_response::RemoveRaftVoterResponse;
@@ -20,22 +20,22 @@ use crate::image::KRAFT_VERSION;
 pub(super) type ResponseBuilder = fn(Result<(), Refusal>) -> ControllerReply;
 
 fn add_voter_response(outcome: Result<(), Refusal>) -> ControllerReply {
-    let (error_code, error_message) = told(outcome);
+    let (error_code, error_message) = code_and_message(outcome);
     ControllerReply::AddVoter(AddRaftVoterResponse { error_code, error_message, ..Default::default() })
 }
 
 fn remove_voter_response(outcome: Result<(), Refusal>) -> ControllerReply {
-    let (error_code, error_message) = told(outcome);
+    let (error_code, error_message) = code_and_message(outcome);
     ControllerReply::RemoveVoter(RemoveRaftVoterResponse { error_code, error_message, ..Default::default() })
 }
 
 fn update_voter_response(outcome: Result<(), Refusal>) -> ControllerReply {
-    let (error_code, _) = told(outcome);
+    let (error_code, _) = code_and_message(outcome);
     ControllerReply::UpdateVoter(UpdateRaftVoterResponse { error_code, ..Default::default() })
 }
 
 fn upgrade_response(outcome: Result<(), Refusal>) -> ControllerReply {
-    let (error_code, error_message) = told(outcome);
+    let (error_code, error_message) = code_and_message(outcome);
     ControllerReply::UpdateFeatures(UpdateFeaturesResponse {
         error_code,
         error_message,

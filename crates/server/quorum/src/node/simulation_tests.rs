@@ -18,7 +18,7 @@ use super::{Effect, Loaded, Quorum, RequestFailure, Settings, Timing};
 use crate::batch::{Content, LogBatches};
 use crate::control_records::ControlRecord;
 use crate::fetch_messages::{InboundRequest, Payload, RaftRequest, RaftResponse};
-use crate::log_divergence::{LogRange, cut_at};
+use crate::log_divergence::{LogRange, truncation_offset};
 use crate::rng::Rng;
 use crate::state_file::StateFile;
 use crate::voter_changes::Change;
@@ -386,7 +386,7 @@ impl World {
             return Ok(RaftResponse { leadership, content: Payload::Nothing });
         }
         let log_range = LogRange { log_start: Offset::ZERO, log_end: log_end(&machine.log), snapshots: None };
-        let divergence = log_range.part(offset, last_epoch, |epoch| end_of(&machine.log, epoch));
+        let divergence = log_range.divergence(offset, last_epoch, |epoch| end_of(&machine.log, epoch));
         quorum.on_fetch_from(request.key, divergence.is_none().then_some(offset), now, &mut effects);
         let high_watermark = quorum.high_watermark();
         let batches = machine.log.iter().filter(|entry| entry.base >= offset).take(5);
@@ -408,7 +408,7 @@ impl World {
         {
             let (key, incarnation) = (voter(index).key, self.machines[index].incarnation);
             let inbound = InboundRequest { body: outbound.body, key, max_wait_ms: 0, max_bytes: 0 };
-            let (to, number) = (usize::from(outbound.whom.port), outbound.number);
+            let (to, number) = (usize::from(outbound.recipient.port), outbound.number);
             if self.is_delivered() {
                 self.schedule(
                     self.delay_ms,
@@ -454,29 +454,29 @@ impl World {
                         machine.log.push(Entry { base, end, epoch, bytes: bytes.slice(at..at + batch.size) });
                         at += batch.size;
                         for (offset, record) in controls(batch.content) {
-                            quorum.take_control(offset, &record).expect("a valid voter set");
+                            quorum.apply_control_record(offset, &record).expect("a valid voter set");
                         }
                     }
-                    quorum.followed(log_end(&machine.log), last_epoch(&machine.log));
+                    quorum.on_log_replicated(log_end(&machine.log), last_epoch(&machine.log));
                     self.sync(index);
                 }
                 Effect::Follow(offset) => {
-                    if let Some(offset) = quorum.follow_to(offset) {
+                    if let Some(offset) = quorum.follow_high_watermark(offset) {
                         self.commit(index, offset);
                     }
                 }
                 Effect::Truncate { epoch, end } => {
-                    let to = cut_at(end_of(&machine.log, epoch), epoch, end, Offset::ZERO);
+                    let to = truncation_offset(end_of(&machine.log, epoch), epoch, end, Offset::ZERO);
                     machine.log.retain(|entry| entry.end <= to);
                     machine.synced = machine.synced.min(machine.log.len());
                     assert!(
                         machine.verified <= machine.log.len(),
                         "committed entries were truncated on node {index}"
                     );
-                    quorum.followed(log_end(&machine.log), last_epoch(&machine.log));
+                    quorum.on_log_replicated(log_end(&machine.log), last_epoch(&machine.log));
                     self.sync(index);
                 }
-                Effect::TakeSnapshot(..) => unreachable!("there are no snapshots here"),
+                Effect::InstallSnapshot(..) => unreachable!("there are no snapshots here"),
             }
         }
     }

@@ -18,7 +18,7 @@
 //!
 //! That check is not sufficient: the high watermark is unknown after a restart, the truncation offset can be
 //! lower than the end of the diverging epoch, and a snapshot also replaces the log. The caller therefore
-//! checks each [`Effect::Truncate`] and [`Effect::TakeSnapshot`] against its own high watermark, which it also
+//! checks each [`Effect::Truncate`] and [`Effect::InstallSnapshot`] against its own high watermark, which it also
 //! stores on disk (`check_keeps_committed` in the `metadata` crate).
 
 use base::error_code::ErrorCode;
@@ -234,7 +234,7 @@ impl Quorum {
                 effects.push(Effect::Truncate { epoch, end });
             }
             Payload::FetchSnapshot(id) => self.fetch_state.snapshot = Some((id, Vec::new())),
-            Payload::Part { id, size, position, bytes } => {
+            Payload::SnapshotChunk { id, size, position, bytes } => {
                 self.on_snapshot_chunk(id, size, position, &bytes, effects)
             }
         }
@@ -262,7 +262,7 @@ impl Quorum {
         bytes.extend_from_slice(chunk);
         if bytes.len() as u64 >= size {
             let (id, bytes) = self.fetch_state.snapshot.take().expect("it was there");
-            effects.push(Effect::TakeSnapshot(id, bytes));
+            effects.push(Effect::InstallSnapshot(id, bytes));
         }
     }
 
@@ -324,7 +324,7 @@ impl Quorum {
     }
 
     /// Records a follower's log end offset and last epoch after an append, a truncation or a snapshot.
-    pub fn followed(&mut self, log_end: Offset, last_epoch: LeaderEpoch) {
+    pub fn on_log_replicated(&mut self, log_end: Offset, last_epoch: LeaderEpoch) {
         assert!(!self.is_leader(), "a leader does not replicate from another node");
         self.log_end = log_end;
         self.last_epoch = last_epoch;
@@ -334,7 +334,7 @@ impl Quorum {
 
     /// Advances the high watermark to the leader's `offset`, capped at the local log end offset. Returns the
     /// new high watermark if it advanced.
-    pub fn follow_to(&mut self, offset: Offset) -> Option<Offset> {
+    pub fn follow_high_watermark(&mut self, offset: Offset) -> Option<Offset> {
         let offset = offset.min(self.log_end);
         if self.high_watermark().is_some_and(|known| offset <= known) {
             return None;

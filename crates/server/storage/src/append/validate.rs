@@ -133,7 +133,7 @@ impl From<Refused> for AppendRefusal {
             reason: refused.message.clone().unwrap_or_default(),
             message: refused.message,
             record_errors: refused.record_errors.into_iter().map(error).collect(),
-            tells_log_start_offset: refused.tells_log_start_offset,
+            includes_log_start_offset: refused.includes_log_start_offset,
         }
     }
 }

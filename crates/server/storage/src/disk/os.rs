@@ -33,7 +33,7 @@ mod mapping;
 mod recent_writes;
 mod write_back;
 
-pub use self::blocking::{BlockingRunner, limit_cold_reads, read_aside};
+pub use self::blocking::{BlockingRunner, limit_cold_reads, set_blocking_runner};
 use self::blocking::{blocking, cold_read, is_enabled};
 use self::mapping::OsMapping;
 use self::recent_writes::RecentWrites;

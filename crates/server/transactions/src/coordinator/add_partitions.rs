@@ -44,7 +44,8 @@ impl TransactionCoordinator {
                 let parked = self.parked.entry(id.clone()).or_default();
                 let is_first = parked.is_empty();
                 parked.push(request);
-                let timeout = arm(Timer::ParkedTimeout(id.clone()), context.now, self.settings.patience_ms);
+                let timeout =
+                    arm(Timer::ParkedTimeout(id.clone()), context.now, self.settings.park_timeout_ms);
                 let timers = if is_first { vec![timeout] } else { Vec::new() };
                 Decision { timers, ..Decision::nothing() }
             }

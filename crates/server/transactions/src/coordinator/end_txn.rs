@@ -15,7 +15,7 @@ use machine::Producer;
 use super::{Context, Decision, TransactionCoordinator, refuse};
 use crate::request::Reply;
 use crate::state::{State, Transaction};
-use crate::{EPOCH_A_TRANSACTION, TransactionalId};
+use crate::{TRANSACTION_VERSION_2, TransactionalId};
 
 /// The result of validating an EndTxn request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl TransactionCoordinator {
             return refuse(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
         };
 
-        let outcome = if version >= EPOCH_A_TRANSACTION {
+        let outcome = if version >= TRANSACTION_VERSION_2 {
             validate_with_epoch_bump(transaction, producer, committed)
         } else {
             validate_without_epoch_bump(transaction, producer, committed)
@@ -52,8 +52,8 @@ impl TransactionCoordinator {
             Ok(EndTxnOutcome::AlreadyComplete) => Decision::reply(Reply::Producer(Ok(transaction.producer))),
             Ok(EndTxnOutcome::Prepare) => {
                 let mut prepared = transaction.prepared(committed, version, false, context.now.wall);
-                if version >= EPOCH_A_TRANSACTION && transaction.is_exhausted() {
-                    let Some(new_id) = new_id else { return Decision::reply(Reply::WantsProducerId) };
+                if version >= TRANSACTION_VERSION_2 && transaction.is_exhausted() {
+                    let Some(new_id) = new_id else { return Decision::reply(Reply::NeedsProducerId) };
                     prepared.next_id = new_id;
                 }
 

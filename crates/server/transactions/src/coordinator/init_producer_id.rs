@@ -20,7 +20,7 @@ use machine::Producer;
 use super::{Context, Decision, TransactionCoordinator, refuse};
 use crate::request::Reply;
 use crate::state::{State, Transaction};
-use crate::{EPOCH_A_TRANSACTION, TransactionalId};
+use crate::{TRANSACTION_VERSION_2, TransactionalId};
 
 /// An epoch bump that a producer requested for itself (KIP-360).
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ pub(super) struct EpochBump {
 
 impl TransactionCoordinator {
     /// Assigns a producer id and epoch. `expected` is the pair that a recovering producer sends, and `new_id` is a
-    /// newly allocated id, which the caller provides after [`Reply::WantsProducerId`].
+    /// newly allocated id, which the caller provides after [`Reply::NeedsProducerId`].
     pub(super) fn init_producer_id(
         &mut self,
         context: Context<'_>,
@@ -44,7 +44,7 @@ impl TransactionCoordinator {
     ) -> Decision {
         let now = context.now.wall;
         let Some(transaction) = context.transactions.get(id) else {
-            let Some(new_id) = new_id else { return Decision::reply(Reply::WantsProducerId) };
+            let Some(new_id) = new_id else { return Decision::reply(Reply::NeedsProducerId) };
             return self.write_producer(id, &Transaction::new(new_id, timeout_ms, now));
         };
         if expected.is_some_and(|expected| !is_valid_producer_id(transaction, expected)) {
@@ -64,7 +64,7 @@ impl TransactionCoordinator {
             State::Empty | State::CompleteCommit | State::CompleteAbort | State::Dead => {
                 let producer = match self.next_producer(id, transaction, expected, new_id) {
                     Ok(Some(producer)) => producer,
-                    Ok(None) => return Decision::reply(Reply::WantsProducerId),
+                    Ok(None) => return Decision::reply(Reply::NeedsProducerId),
                     Err(code) => return refuse(code),
                 };
                 assert!(
@@ -130,7 +130,7 @@ impl TransactionCoordinator {
     /// coordinator.
     fn last_epoch(&self, id: &TransactionalId, transaction: &Transaction) -> Option<ProducerEpoch> {
         let is_complete = matches!(transaction.state, State::CompleteCommit | State::CompleteAbort);
-        if is_complete && transaction.version >= EPOCH_A_TRANSACTION {
+        if is_complete && transaction.version >= TRANSACTION_VERSION_2 {
             let ProducerEpoch(epoch) = transaction.producer.epoch;
             return Some(ProducerEpoch(if epoch > 0 { epoch - 1 } else { i16::MAX - 1 }));
         }

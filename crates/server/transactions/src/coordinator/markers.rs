@@ -27,7 +27,7 @@ impl TransactionCoordinator {
             committed: prepared.is_committed(),
             version: prepared.version,
             coordinator_epoch: context.epoch,
-            untold: prepared.parts().collect(),
+            missing_partitions: prepared.parts().collect(),
         };
         self.pending_markers.insert(id.clone(), ending.clone());
         self.markers_requested_at.insert(id.clone(), context.log_end);
@@ -55,9 +55,9 @@ impl TransactionCoordinator {
         }
 
         for partition in done {
-            ending.untold.remove(partition);
+            ending.missing_partitions.remove(partition);
         }
-        if !ending.untold.is_empty() {
+        if !ending.missing_partitions.is_empty() {
             return Decision { timers: vec![arm_retry(id, context.now)], ..Decision::nothing() };
         }
         self.complete(context, id)
@@ -66,7 +66,7 @@ impl TransactionCoordinator {
     /// Resends the missing markers, or completes the transaction if none is missing.
     pub(super) fn retry_markers(&mut self, context: Context<'_>, id: &TransactionalId) -> Decision {
         match self.pending_markers.get(id) {
-            Some(ending) if ending.untold.is_empty() => self.complete(context, id),
+            Some(ending) if ending.missing_partitions.is_empty() => self.complete(context, id),
             Some(ending) => {
                 self.markers_requested_at.insert(id.clone(), context.log_end);
                 let effects = vec![WriteMarkers { id: id.clone(), ending: ending.clone() }];
@@ -79,7 +79,7 @@ impl TransactionCoordinator {
     /// Appends the CompleteCommit or CompleteAbort record, which lets the next transaction begin.
     fn complete(&mut self, context: Context<'_>, id: &TransactionalId) -> Decision {
         assert!(
-            self.pending_markers.get(id).is_some_and(|ending| ending.untold.is_empty()),
+            self.pending_markers.get(id).is_some_and(|ending| ending.missing_partitions.is_empty()),
             "a transaction completes only after all its markers are written"
         );
         let prepared = context.transactions.get(id).filter(|transaction| transaction.state.is_ending());

@@ -105,7 +105,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     }
     let result = tokio::select! {
         result = execute(admin, &goal, plan, pace.throttle.unwrap_or(balance::DEFAULT_THROTTLE)) => result,
-        () = terminal::runtime::told_to_end() => Err(Error::invalid("Interrupted.")),
+        () = terminal::runtime::shutdown_signal() => Err(Error::invalid("Interrupted.")),
     };
     result.map_err(|error| {
         let hint = "Moves in flight continue. Run the command again to resume, or ottla cluster balance --cancel to revert them.";

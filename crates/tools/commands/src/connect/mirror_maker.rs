@@ -11,7 +11,7 @@ use terminal::configuration::block_on;
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, failed, usage};
 
-use super::told_to_end;
+use super::shutdown_signal;
 
 const SOURCE: &str = "MirrorSourceConnector";
 const CHECKPOINT: &str = "MirrorCheckpointConnector";
@@ -74,7 +74,7 @@ pub(super) fn run(arguments: &[String], surroundings: Surroundings, console: &mu
             workers.push(worker);
         }
 
-        told_to_end().await;
+        shutdown_signal().await;
         for worker in workers {
             worker.stop().await;
         }

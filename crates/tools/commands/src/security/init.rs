@@ -15,7 +15,7 @@ use crate::random::SystemRandom;
 pub(super) const TOOL: Tool = Tool {
     name: "ottla security init",
     about: "Creates a CA, node certificates and configurations, an admin user and client files. Existing files are kept.",
-    flags: Flags::asking_nothing(&[
+    flags: Flags::allowing_no_arguments(&[
         value("dir", "String: directory", "Output directory (default: ottla-security)."),
         value(
             "node",

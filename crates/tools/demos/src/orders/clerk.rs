@@ -15,8 +15,8 @@ use base::sync::Mutex;
 use client::consumer::IsolationLevel;
 use client::error::Result as ClientResult;
 use client::{
-    AutoOffsetReset, Consumer, ConsumerRecord, Producer, RebalanceListener, Record, Told, TopicPartition,
-    TransactionError, TransactionalProducer,
+    AutoOffsetReset, Consumer, ConsumerRecord, ListenerFuture, Producer, RebalanceListener, Record,
+    TopicPartition, TransactionError, TransactionalProducer,
 };
 use terminal::failure::{Result, failed};
 use terminal::runtime::block_on;
@@ -152,7 +152,11 @@ struct OrdersLoader {
 }
 
 impl RebalanceListener for OrdersLoader {
-    fn assigned<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn assigned<'a>(
+        &'a mut self,
+        consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         Box::pin(async move {
             // OffsetFetch returns only when these partitions have no pending transactional offset commits.
             consumer.committed(partitions).await?;
@@ -164,7 +168,11 @@ impl RebalanceListener for OrdersLoader {
         })
     }
 
-    fn revoked<'a>(&'a mut self, _consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn revoked<'a>(
+        &'a mut self,
+        _consumer: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         Box::pin(async move {
             partitions.iter().for_each(|partition| _ = self.known.lock().remove(&partition.partition.0));
             Ok(())

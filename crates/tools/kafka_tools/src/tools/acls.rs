@@ -10,7 +10,7 @@ use security::acl::{
 
 use super::Tool;
 use super::exceptions::java_exception;
-use crate::bootstrap_check::connect_as_told;
+use crate::bootstrap_check::connect_to_brokers_or_controllers;
 use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
@@ -72,7 +72,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let (principals, options) = (principals(arguments, "principal")?, client_options(arguments, console)?);
 
     block_on(async {
-        let admin = connect_as_told(arguments, options, console).await?;
+        let admin = connect_to_brokers_or_controllers(arguments, options, console).await?;
         let failure =
             |error| Failure::Error(format!("Error while executing ACL command: {}", java_exception(&error)));
         if arguments.has("list") {

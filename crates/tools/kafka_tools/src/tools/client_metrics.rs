@@ -43,7 +43,7 @@ pub(crate) const TOOL: Tool = Tool {
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     check(arguments)?;
     let done = execute(arguments, console);
-    done.map_err(|error| error.among_data("Error while executing client metrics command : ", console))
+    done.map_err(|error| error.print_to_stdout("Error while executing client metrics command : ", console))
 }
 
 fn check(arguments: &Arguments) -> Result<()> {

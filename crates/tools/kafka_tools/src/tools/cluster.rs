@@ -4,7 +4,7 @@ use base::ids::NodeId;
 use client::admin::Endpoint;
 
 use super::Tool;
-use crate::bootstrap_check::connect_as_told;
+use crate::bootstrap_check::connect_to_brokers_or_controllers;
 use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Result, failed};
@@ -71,7 +71,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let options = client_options(arguments, console)?;
 
     let lines = block_on(async {
-        let admin = connect_as_told(arguments, options, console).await?;
+        let admin = connect_to_brokers_or_controllers(arguments, options, console).await?;
         Ok(match (arguments.command.as_deref(), unregistered) {
             (Some("unregister-controller"), Some(id)) => {
                 admin.unregister_controller(id).await?;

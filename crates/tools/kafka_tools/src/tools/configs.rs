@@ -12,7 +12,7 @@ use client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceType};
 
 use super::Tool;
 use super::exceptions::java_exception;
-use crate::bootstrap_check::connect_as_told;
+use crate::bootstrap_check::connect_to_brokers_or_controllers;
 use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
@@ -69,7 +69,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if let Some(selection) = quotas::Selection::of(arguments)? {
         let (changes, options) = (changes::of(arguments)?, client_options(arguments, console)?);
         return block_on(async {
-            let admin = connect_as_told(arguments, options, console).await?;
+            let admin = connect_to_brokers_or_controllers(arguments, options, console).await?;
             if arguments.has("describe") {
                 selection.describe(&admin, console).await
             } else {
@@ -82,7 +82,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let changes = changes::of(arguments)?;
     let options = client_options(arguments, console)?;
     block_on(async {
-        let admin = connect_as_told(arguments, options, console).await?;
+        let admin = connect_to_brokers_or_controllers(arguments, options, console).await?;
         if arguments.has("describe") {
             describe(&admin, &entity, arguments.has("all"), console).await
         } else {

@@ -14,7 +14,7 @@ use client::{
 use super::Tool;
 use super::console_consumer_common::{self as common, Printer};
 use crate::bootstrap_check::reach;
-use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, random_group, told_to_end};
+use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, random_group, shutdown_signal};
 use crate::console::Console;
 use crate::failure::{Result, failed, usage};
 use crate::flags::{Arguments, Flags, deprecated, switch, value};
@@ -208,7 +208,7 @@ async fn read(mut options: Secured<ConsumerOptions>, mut work: Work, console: &m
 
     let done = tokio::select! {
         done = print(&mut consumer, &mut work, console) => done,
-        () = told_to_end() => Ok(()),
+        () = shutdown_signal() => Ok(()),
     };
 
     console.flush();

@@ -11,7 +11,7 @@ use super::Tool;
 use super::console_consumer_common::{self as common, Printer};
 use super::exceptions::java_exception;
 use crate::bootstrap_check::reach;
-use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, told_to_end};
+use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, apply, block_on, shutdown_signal};
 use crate::console::Console;
 use crate::failure::{Result, usage};
 use crate::flags::{Arguments, Flags, deprecated, switch, value};
@@ -73,7 +73,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
 
         let done = tokio::select! {
             done = print(&mut consumer, &mut printer, arguments, console) => done,
-            () = told_to_end() => Ok(()),
+            () = shutdown_signal() => Ok(()),
         };
 
         if let Err(error) = consumer.close().await {

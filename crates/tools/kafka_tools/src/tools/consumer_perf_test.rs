@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use base::sync::Mutex;
 use client::{
-    AutoOffsetReset, Consumer, ConsumerOptions, GroupProtocol, RebalanceListener, Secured, Told,
+    AutoOffsetReset, Consumer, ConsumerOptions, GroupProtocol, ListenerFuture, RebalanceListener, Secured,
     TopicPartition,
 };
 
@@ -98,7 +98,11 @@ impl Listener {
 }
 
 impl RebalanceListener for Listener {
-    fn revoked<'a>(&'a mut self, _: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn revoked<'a>(
+        &'a mut self,
+        _: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         self.with(|rebalance_time| {
             rebalance_time.partitions.retain(|partition| !partitions.contains(partition));
             if rebalance_time.partitions.is_empty() {
@@ -108,7 +112,11 @@ impl RebalanceListener for Listener {
         Box::pin(async { Ok(()) })
     }
 
-    fn assigned<'a>(&'a mut self, _: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn assigned<'a>(
+        &'a mut self,
+        _: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         self.with(|rebalance_time| {
             if rebalance_time.partitions.is_empty() {
                 let elapsed = rebalance_time.since.elapsed();

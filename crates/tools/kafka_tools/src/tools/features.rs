@@ -10,7 +10,7 @@ use metadata::image::METADATA_VERSION;
 use super::Tool;
 use super::exceptions::java_exception;
 use super::storage::features as known;
-use crate::bootstrap_check::connect_as_told;
+use crate::bootstrap_check::connect_to_brokers_or_controllers;
 use crate::configuration::{BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed};
@@ -106,7 +106,10 @@ fn describe(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
     let options = client_options(arguments, console)?;
     let features = block_on(async {
-        Ok(connect_as_told(arguments, options, console).await?.describe_features(node.map(NodeId)).await?)
+        Ok(connect_to_brokers_or_controllers(arguments, options, console)
+            .await?
+            .describe_features(node.map(NodeId))
+            .await?)
     })?;
     rows(&features).iter().for_each(|row| console.line(format_args!("{row}")));
     Ok(())
@@ -146,7 +149,7 @@ fn update(command: &str, arguments: &Arguments, console: &mut Console) -> Result
     let is_dry = arguments.has("dry-run");
     let options = client_options(arguments, console)?;
     let outcome = block_on(async {
-        let admin = connect_as_told(arguments, options, console).await?;
+        let admin = connect_to_brokers_or_controllers(arguments, options, console).await?;
         let features = admin.describe_features(None).await?;
         if arguments.has("release-version") {
             // A release may define features that this server does not support.

@@ -16,7 +16,7 @@ use crate::flags::{Arguments, Flags, switch, value};
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-groups",
     about: "Lists groups of all types.",
-    flags: Flags::asking_nothing(&[
+    flags: Flags::allowing_no_arguments(&[
         BOOTSTRAP,
         COMMAND_CONFIG,
         switch("list", "List groups."),
@@ -50,7 +50,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
 
     let done = list(arguments, group_type, console);
-    done.map_err(|error| error.among_data("Error while executing groups command : ", console))
+    done.map_err(|error| error.print_to_stdout("Error while executing groups command : ", console))
 }
 
 fn list(arguments: &Arguments, group_type: Option<GroupType>, console: &mut Console) -> Result<()> {

@@ -10,7 +10,9 @@ use super::Tool;
 use super::exceptions::java_exception;
 use super::json::partition;
 use crate::bootstrap_check::connect;
-use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options, read_text, say_replaced};
+use crate::configuration::{
+    BOOTSTRAP, COMMAND_CONFIG, block_on, client_options, print_deprecation, read_text,
+};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, deprecated, switch, value};
@@ -55,7 +57,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     };
 
     let wanted = wanted(arguments)?;
-    say_replaced("admin.config", arguments, console);
+    print_deprecation("admin.config", arguments, console);
     let options = client_options(arguments, console)?;
     block_on(async {
         let admin = connect(options, console).await?;

@@ -10,7 +10,7 @@ use client::admin::{QuorumDescription, QuorumEndpoint, QuorumReplica};
 
 use super::Tool;
 use super::table::tabbed;
-use crate::bootstrap_check::connect_as_told;
+use crate::bootstrap_check::connect_to_brokers_or_controllers;
 use crate::configuration::{
     BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options, read_properties,
 };
@@ -98,7 +98,7 @@ fn describe(arguments: &Arguments, console: &mut Console) -> Result<()> {
 
     let options = client_options(arguments, console)?;
     let (quorum, cluster_id) = block_on(async {
-        let admin: Admin = connect_as_told(arguments, options, console).await?;
+        let admin: Admin = connect_to_brokers_or_controllers(arguments, options, console).await?;
         Ok((admin.describe_quorum().await?, admin.describe_cluster().await?.cluster_id))
     })?;
 
@@ -283,7 +283,7 @@ fn add(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if !is_dry {
         let options = client_options(arguments, console)?;
         block_on(async {
-            Ok(connect_as_told(arguments, options, console)
+            Ok(connect_to_brokers_or_controllers(arguments, options, console)
                 .await?
                 .add_voter(id, directory, &endpoints)
                 .await?)
@@ -314,7 +314,10 @@ fn remove(arguments: &Arguments, console: &mut Console) -> Result<()> {
         let options = client_options(arguments, console)?;
         let (id, directory) = (NodeId(id), DirectoryId(directory));
         block_on(async {
-            Ok(connect_as_told(arguments, options, console).await?.remove_voter(id, directory).await?)
+            Ok(connect_to_brokers_or_controllers(arguments, options, console)
+                .await?
+                .remove_voter(id, directory)
+                .await?)
         })?;
     }
 
@@ -325,7 +328,7 @@ fn remove(arguments: &Arguments, console: &mut Console) -> Result<()> {
         if !is_dry {
             let options = client_options(arguments, console)?;
             block_on(async {
-                let admin = connect_as_told(arguments, options, console).await?;
+                let admin = connect_to_brokers_or_controllers(arguments, options, console).await?;
                 // If the removed voter was the leader, the next one must be elected first.
                 let unregistered =
                     admin.cluster().retry("unregistering", || admin.unregister_controller(NodeId(id))).await;

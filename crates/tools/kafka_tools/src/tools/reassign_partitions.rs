@@ -18,7 +18,7 @@ use client::{Error, TopicPartition};
 use metadata::controller::replica_placement::spread;
 
 use super::{SystemRandom, Tool};
-use crate::bootstrap_check::connect_as_told;
+use crate::bootstrap_check::connect_to_brokers_or_controllers;
 use crate::configuration::{
     BOOTSTRAP, BOOTSTRAP_CONTROLLER, COMMAND_CONFIG, block_on, client_options, read_text,
 };
@@ -105,7 +105,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
 
     let options = client_options(arguments, console)?;
     block_on(async {
-        let admin = connect_as_told(arguments, options, console).await?;
+        let admin = connect_to_brokers_or_controllers(arguments, options, console).await?;
         match action {
             "generate" => generate(&admin, &topics, arguments, console).await,
             "execute" => execute(&admin, &plan, arguments, console).await,

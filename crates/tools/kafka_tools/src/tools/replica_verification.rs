@@ -19,7 +19,7 @@ use wire::batch::Batches;
 use super::Tool;
 use super::topic_filter::TopicFilter;
 use crate::bootstrap_check::connect;
-use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options, told_to_end};
+use crate::configuration::{BOOTSTRAP, COMMAND_CONFIG, block_on, client_options, shutdown_signal};
 use crate::console::Console;
 use crate::failure::{Result, failed};
 use crate::flags::{Arguments, Flags, deprecated, value};
@@ -101,7 +101,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
 
         tokio::select! {
             () = compare => {}
-            () = told_to_end() => {}
+            () = shutdown_signal() => {}
         }
         Ok(())
     })

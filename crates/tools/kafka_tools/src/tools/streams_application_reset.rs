@@ -15,7 +15,7 @@ use super::Tool;
 use super::exceptions::java_exception;
 use super::hash_order::{names_in_hash_order, partitions_in_hash_order};
 use crate::bootstrap_check::connect;
-use crate::configuration::{COMMAND_CONFIG, apply, block_on, properties, say_replaced};
+use crate::configuration::{COMMAND_CONFIG, apply, block_on, print_deprecation, properties};
 use crate::console::Console;
 use crate::failure::{Failure, Result, failed, usage};
 use crate::flags::{Arguments, Flags, switch, value};
@@ -23,7 +23,7 @@ use crate::flags::{Arguments, Flags, switch, value};
 pub(crate) const TOOL: Tool = Tool {
     name: "kafka-streams-application-reset",
     about: "Resets a stopped Kafka Streams application so that it reprocesses its input.",
-    flags: Flags::asking_nothing(&[
+    flags: Flags::allowing_no_arguments(&[
         value("application-id", "String: id", "REQUIRED: The application's id (application.id)."),
         value("bootstrap-server", "String: host:port,…", "Bootstrap brokers. (default: localhost:9092)"),
         value("input-topics", "String: topic,…", "Topics that the application reads."),
@@ -65,7 +65,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         arguments.exclude(scenario, &others)?;
     }
     arguments.exclude("config-file", &["command-config"])?;
-    say_replaced("config-file", arguments, console);
+    print_deprecation("config-file", arguments, console);
 
     let mut options = client::Secured::from(client::ClientOptions::new(""));
     let mut all = properties(arguments, &["config-file", "command-config"], &[])?;

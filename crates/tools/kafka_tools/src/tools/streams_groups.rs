@@ -90,7 +90,9 @@ const TOPIC_FLAGS: (&str, &str) = ("input-topic", "all-input-topics");
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     check(arguments)?;
     let done = execute(arguments, console);
-    done.map_err(|error| error.among_data("\nError: Executing streams group command failed due to ", console))
+    done.map_err(|error| {
+        error.print_to_stdout("\nError: Executing streams group command failed due to ", console)
+    })
 }
 
 fn check(arguments: &Arguments) -> Result<()> {

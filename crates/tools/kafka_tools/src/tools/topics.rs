@@ -86,7 +86,7 @@ const ACTIONS: [&str; 5] = ["create", "list", "alter", "describe", "delete"];
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     check(arguments, console)?;
     execute(arguments, console)
-        .map_err(|error| error.among_data("Error while executing topic command : ", console))
+        .map_err(|error| error.print_to_stdout("Error while executing topic command : ", console))
 }
 
 fn execute(arguments: &Arguments, console: &mut Console) -> Result<()> {

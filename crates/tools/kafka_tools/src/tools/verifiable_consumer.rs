@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base::ids::Offset;
 use client::{
-    Consumer, ConsumerOptions, ConsumerRecord, OffsetAndMetadata, RebalanceListener, Secured, Told,
+    Consumer, ConsumerOptions, ConsumerRecord, ListenerFuture, OffsetAndMetadata, RebalanceListener, Secured,
     TopicPartition,
 };
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use super::Tool;
 use super::exceptions::java_exception;
 use super::verifiable_events::{event, print_event, record_event};
 use crate::bootstrap_check::reach;
-use crate::configuration::{apply, block_on, properties, say_replaced, told_to_end};
+use crate::configuration::{apply, block_on, print_deprecation, properties, shutdown_signal};
 use crate::console::Console;
 use crate::failure::{Result, failed};
 use crate::flags::commands::Command;
@@ -124,7 +124,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Consu
     if arguments.has("consumer.config") && arguments.has("command-config") {
         return failed("Options --consumer.config and --command-config are mutually exclusive.");
     }
-    say_replaced("consumer.config", arguments, console);
+    print_deprecation("consumer.config", arguments, console);
 
     let protocol = arguments.get("group-protocol").unwrap_or("classic");
     let assignor = match protocol.eq_ignore_ascii_case("consumer") {
@@ -157,12 +157,20 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Consu
 struct Listener(UnboundedSender<Value>);
 
 impl RebalanceListener for Listener {
-    fn revoked<'a>(&'a mut self, _: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn revoked<'a>(
+        &'a mut self,
+        _: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         drop(self.0.send(event("partitions_revoked", json!({"partitions": list(partitions)}))));
         Box::pin(async { Ok(()) })
     }
 
-    fn assigned<'a>(&'a mut self, _: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+    fn assigned<'a>(
+        &'a mut self,
+        _: &'a mut Consumer,
+        partitions: &'a [TopicPartition],
+    ) -> ListenerFuture<'a> {
         drop(self.0.send(event("partitions_assigned", json!({"partitions": list(partitions)}))));
         Box::pin(async { Ok(()) })
     }
@@ -189,7 +197,7 @@ impl Reading {
         rebalance_events: &mut UnboundedReceiver<Value>,
         console: &mut Console,
     ) -> client::error::Result<bool> {
-        let mut end = std::pin::pin!(told_to_end());
+        let mut end = std::pin::pin!(shutdown_signal());
         while self.left != Some(0) {
             let records = {
                 let mut poll = std::pin::pin!(consumer.poll(std::time::Duration::MAX));

@@ -11,7 +11,7 @@ use super::Tool;
 use super::exceptions::class;
 use super::verifiable_events::{event, print_event};
 use crate::bootstrap_check::reach;
-use crate::configuration::{apply, block_on, properties, say_replaced, told_to_end};
+use crate::configuration::{apply, block_on, print_deprecation, properties, shutdown_signal};
 use crate::console::Console;
 use crate::failure::{Result, failed};
 use crate::flags::commands::Command;
@@ -90,7 +90,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Produ
     if arguments.has("producer.config") && arguments.has("command-config") {
         return failed("Options --producer.config and --command-config are mutually exclusive.");
     }
-    say_replaced("producer.config", arguments, console);
+    print_deprecation("producer.config", arguments, console);
 
     let setting = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     let mut all = vec![
@@ -110,7 +110,7 @@ async fn produce(producer: Producer, mut work: Work, console: &mut Console) -> R
     let start = Instant::now();
     let (report, mut reports) = mpsc::unbounded_channel();
     let (mut sent, mut acked) = (0, 0);
-    let mut end = std::pin::pin!(told_to_end());
+    let mut end = std::pin::pin!(shutdown_signal());
 
     'send: while sent < work.records {
         let key = work.keys.map(|keys| (sent % keys.max(1)).to_string());

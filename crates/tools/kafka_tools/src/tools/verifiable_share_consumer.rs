@@ -14,7 +14,7 @@ use super::Tool;
 use super::exceptions::java_exception;
 use super::verifiable_events::{event, print_event, record_event};
 use crate::bootstrap_check::reach;
-use crate::configuration::{apply, block_on, properties, told_to_end};
+use crate::configuration::{apply, block_on, properties, shutdown_signal};
 use crate::console::Console;
 use crate::failure::{Result, failed};
 use crate::flags::commands::Command;
@@ -117,7 +117,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         };
         let done = tokio::select! {
             done = reading.run(&mut consumer, console) => done,
-            () = told_to_end() => Ok(()),
+            () = shutdown_signal() => Ok(()),
         };
 
         if let Err(error) = done {

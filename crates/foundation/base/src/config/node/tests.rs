@@ -172,7 +172,7 @@ fn other_nodes_are_told_a_host_that_they_can_find() {
         let mut node = parse(input).unwrap();
         assert_eq!(node.needs_host_name(), needs_name, "{input}");
         node.host_name = "me".to_owned();
-        let told: Vec<_> = node.controllers_as_told().iter().map(ToString::to_string).collect();
+        let told: Vec<_> = node.advertised_controller_listeners().iter().map(ToString::to_string).collect();
         assert_eq!(told.join(" "), expect, "{input}");
     };
     check("", "CONTROLLER://127.0.0.1:9093", false);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use base::refusal::told;
+use base::refusal::code_and_message;
 use metadata::controller::{ControllerReply, ControllerRequestBody};
 use metadata::image::ResourceType;
 use net::session::Close;
@@ -79,7 +79,7 @@ fn preprocess_resource(call: &Call<'_>, resource: &AlterConfigsResource) -> Outc
 }
 
 fn row((resource, local_result): (&AlterConfigsResource, &Option<Outcome>)) -> AlterConfigsResourceResponse {
-    let (error_code, error_message) = told(local_result.clone().unwrap_or(Ok(())));
+    let (error_code, error_message) = code_and_message(local_result.clone().unwrap_or(Ok(())));
     AlterConfigsResourceResponse {
         error_code,
         error_message,

@@ -83,7 +83,7 @@ impl Follower {
                 return;
             };
             let response = match replied.content {
-                quorum::fetch_messages::Payload::Part { .. } => {
+                quorum::fetch_messages::Payload::SnapshotChunk { .. } => {
                     Response::FetchSnapshot(replied.to_snapshot())
                 }
                 _ => Response::Fetch(replied.to_fetch()),

@@ -48,7 +48,7 @@ static CLOSING: AtomicUsize = AtomicUsize::new(0);
 
 /// Routes every call of this process that may wait for the disk through `aside`: reads that miss the page
 /// cache, fsyncs, and operations on directories. Only the first call has effect.
-pub fn read_aside(runner: BlockingRunner) {
+pub fn set_blocking_runner(runner: BlockingRunner) {
     let _ = BLOCKING_RUNNER.set(runner);
 }
 

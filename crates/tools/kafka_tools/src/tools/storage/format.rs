@@ -96,7 +96,7 @@ fn local_voter(config: &NodeConfig) -> Voter {
     Voter {
         // The directory gets its id when it is formatted.
         key: ReplicaKey::new(config.node_id, DirectoryId::MIGRATING),
-        endpoints: config.controllers_as_told().into_iter().map(endpoint).collect(),
+        endpoints: config.advertised_controller_listeners().into_iter().map(endpoint).collect(),
         kraft_versions: KRAFT_VERSIONS,
     }
 }

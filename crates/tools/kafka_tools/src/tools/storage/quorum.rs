@@ -43,7 +43,7 @@ pub(super) fn recover(arguments: &Arguments, config: &NodeConfig, console: &mut 
         ));
     }
 
-    let endpoints = config.controllers_as_told().into_iter().map(|listener| Endpoint {
+    let endpoints = config.advertised_controller_listeners().into_iter().map(|listener| Endpoint {
         name: listener.name,
         host: listener.host.unwrap_or_default(),
         port: listener.port,

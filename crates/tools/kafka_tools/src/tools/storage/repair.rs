@@ -12,7 +12,7 @@ use base::uuid::Uuid;
 use metadata::format::draw_id;
 use storage::disk::os::OsDisk;
 use storage::journal;
-use storage::repair::{Known, Plan, Remedy, default_kept, repair};
+use storage::repair::{Known, Plan, Remedy, default_backup_dir, repair};
 use storage::verify::verify;
 
 use super::{SystemRandom, verify::lock_directory};
@@ -117,7 +117,7 @@ fn repair_directory(
     }
 
     let now = Now { wall: WallTime(time::now_ms()), ..Now::default() };
-    let beside = default_kept(dir, now.wall.0);
+    let beside = default_backup_dir(dir, now.wall.0);
     let kept = kept.unwrap_or(&beside);
     let done = repair(Arc::new(OsDisk), dir, &plan, kept, now).map_err(as_failure)?;
     for copy in &done.copies {
