@@ -15,7 +15,7 @@ jobs:
   prerequisites:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Check the tag
         if: github.ref_type == 'tag'
         run: |
@@ -34,11 +34,11 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+      - uses: actions/setup-node@v7
         with: {node-version: 26}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: |
           micromamba create -y -p "$RUNNER_TEMP/kubernetes" -c conda-forge etcd kubernetes-helm kubernetes-server=1.34
           echo "$RUNNER_TEMP/kubernetes/bin" >>"$GITHUB_PATH"
@@ -52,7 +52,7 @@ jobs:
         run: packaging/build --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - name: Check
         run: sudo env "PATH=$RUNNER_TEMP/venv/bin:$PATH" packaging/check target/artifacts
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/artifacts
@@ -62,27 +62,27 @@ jobs:
     needs: prerequisites
     runs-on: macos-15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: cargo build --release --locked -p ottla
         env: {CARGO_PROFILE_RELEASE_STRIP: symbols, MACOSX_DEPLOYMENT_TARGET: "11.0"}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: {name: macos, path: target/release/ottla, overwrite: true}
 
   assemble:
     needs: [build, build-macos, test]
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+      - uses: mamba-org/setup-micromamba@v3
       - run: |
           micromamba create -y -p "$RUNNER_TEMP/mdbook" -c conda-forge kubernetes-helm mdbook
           echo "$RUNNER_TEMP/mdbook/bin" >>"$GITHUB_PATH"
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {name: ubuntu-24.04-arm, path: target/artifacts}
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {name: ubuntu-24.04, path: target/artifacts}
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {name: macos, path: target/macos}
       - name: Check that the packaged crates compile
         run: .ci/package
@@ -92,18 +92,18 @@ jobs:
           options=(--binary "$RUNNER_TEMP/bin/ottla" --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY")
           packaging/build "${options[@]}" --macos-binary target/macos/ottla tarball wheel npm
           packaging/build "${options[@]}" --image-name "ghcr.io/${GITHUB_REPOSITORY,,}" installer multiarch chart crates wrappers manual
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: {name: release, path: target/artifacts, overwrite: true}
 
   check-macos:
     needs: assemble
     runs-on: macos-15
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {name: release, path: release}
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with: {python-version: "3.15"}
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with: {node-version: 26}
       - name: Install it in each way, and make a round trip
         run: |
@@ -123,12 +123,12 @@ jobs:
     runs-on: ubuntu-24.04
     permissions: {contents: write, id-token: write, attestations: write}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with: {name: release, path: target/artifacts}
       # A private repository needs an enterprise plan for this.
       - if: ${{ !github.event.repository.private }}
-        uses: actions/attest-build-provenance@v3
+        uses: actions/attest-build-provenance@v4
         with: {subject-path: target/artifacts/*}
       - run: packaging/publish github
         env:
@@ -141,8 +141,8 @@ jobs:
     runs-on: ubuntu-24.04
     permissions: {contents: read, packages: write, id-token: write, attestations: write}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with: {name: release, path: target/artifacts}
       - name: Push to GitHub's registry
         id: push
@@ -155,7 +155,7 @@ jobs:
           digest=$(skopeo inspect --creds "$IMAGE_USER:$IMAGE_PASSWORD" --format '{{.Digest}}' "docker://$IMAGE_NAME:${GITHUB_REF_NAME#v}")
           printf 'name=%s\ndigest=%s\n' "$IMAGE_NAME" "$digest" >>"$GITHUB_OUTPUT"
       - if: ${{ !github.event.repository.private }}
-        uses: actions/attest-build-provenance@v3
+        uses: actions/attest-build-provenance@v4
         with:
           subject-name: ${{ steps.push.outputs.name }}
           subject-digest: ${{ steps.push.outputs.digest }}
@@ -173,8 +173,8 @@ jobs:
     if: github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with: {name: release, path: target/artifacts}
       - run: packaging/publish pypi
         env:
@@ -186,11 +186,11 @@ jobs:
     runs-on: ubuntu-24.04
     permissions: {contents: read, id-token: write}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       # Its npm can be a trusted publisher.
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with: {node-version: 26}
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {name: release, path: target/artifacts}
       - env:
           IS_TRUSTED: ${{ vars.NPM_TRUSTED_PUBLISHER }}
@@ -203,7 +203,7 @@ jobs:
     if: github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: packaging/publish crates
         env:
           CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_TOKEN }}

@@ -14,9 +14,9 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+      - uses: mamba-org/setup-micromamba@v3
       - name: Install the tools
         run: |
           sudo apt-get update
@@ -30,7 +30,7 @@ jobs:
       # Each run has another seed.
       - run: sudo env PATH="$PATH:$RUNNER_TEMP/weed/bin" OTTLA="$RUNNER_TEMP/ottla" tests/soak/run "$GITHUB_RUN_NUMBER" 240 --output /tmp/soak
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: soak
           path: |
