@@ -30,6 +30,7 @@ jobs:
       - uses: actions/setup-node@v7
         with: {node-version: 26}
       - uses: mamba-org/setup-micromamba@v3
+      - uses: ./.github/actions/java
       - uses: actions/cache@v6
         with:
           path: |
@@ -41,7 +42,8 @@ jobs:
           restore-keys: ci-${{ hashFiles('rust-toolchain.toml') }}-
       - run: |
           git config --global --add safe.directory "$PWD"
-          micromamba create -y -p /opt/tools -c conda-forge "python=$(cat .python-version)" openjdk=25 maven
+          rustup toolchain install
+          micromamba create -y -p /opt/tools -c conda-forge "python=$(cat .python-version)"
           echo /opt/tools/bin >>"$GITHUB_PATH"
       # Only a run that passes saves the cache, so the first one needs the time to compile everything.
       - if: github.ref_type == 'branch' && (github.event_name == 'push' || github.event_name == 'pull_request')

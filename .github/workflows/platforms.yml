@@ -19,6 +19,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v7
+      - run: rustup toolchain install
       - run: |
           ulimit -n 8192
           cargo test --locked --no-default-features --no-fail-fast
@@ -28,7 +29,9 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v7
+      - run: rustup toolchain install
       - uses: actions/setup-python@v7
+        with: {python-version-file: .python-version}
       - name: Install the tools
         run: |
           sudo apt-get update

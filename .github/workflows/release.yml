@@ -1,5 +1,5 @@
 # A tag builds, checks and publishes everything. It needs no account: a destination that is not configured is skipped.
-# A manual run on a branch publishes nothing.
+# A manual run on a branch publishes nothing. Each job installs the versions that it uses, because those of a runner are older.
 name: Release
 
 on:
@@ -22,6 +22,26 @@ jobs:
           version=${GITHUB_REF_NAME#v}
           grep -qxF "version = \"$version\"" Cargo.toml || { echo "the tag is not the version in Cargo.toml"; exit 1; }
           test "$(awk '/^## / { print $2; exit }' CHANGELOG.md)" = "$version" || { echo "CHANGELOG.md does not start with $version"; exit 1; }
+      - run: rustup toolchain install
+      - uses: actions/setup-python@v7
+        with: {python-version-file: .python-version}
+      - uses: actions/setup-node@v7
+        with: {node-version: 26}
+      - uses: mamba-org/setup-micromamba@v3
+      - uses: ./.github/actions/java
+      - run: |
+          micromamba create -y -p "$RUNNER_TEMP/tools" -c conda-forge cargo-deny kubernetes-helm mdbook
+          echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
+      - name: Check the dependencies, and write their notices
+        run: |
+          cargo deny check --hide-inclusion-graph
+          python3 packaging/third_party.py "$RUNNER_TEMP/notices.txt" "$RUNNER_TEMP/components.json"
+      - name: Try the artifacts that contain no executable
+        run: |
+          packaging/build --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --image-name "ghcr.io/${GITHUB_REPOSITORY,,}" \
+            installer chart crates wrappers manual
+      - name: Check that the packaged crates compile
+        run: .ci/package
 
   test:
     needs: prerequisites
@@ -35,7 +55,9 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v7
+      - run: rustup toolchain install
       - uses: actions/setup-python@v7
+        with: {python-version-file: .python-version}
       - uses: actions/setup-node@v7
         with: {node-version: 26}
       - uses: mamba-org/setup-micromamba@v3
@@ -45,11 +67,13 @@ jobs:
       - name: Install the tools
         run: |
           sudo apt-get update
-          sudo apt-get install -y buildah busybox-static docker-registry kcat libnss-myhostname skopeo socat umoci
+          sudo apt-get install -y buildah busybox-static docker-registry kcat libnss-myhostname skopeo socat time umoci
           python3 -m venv "$RUNNER_TEMP/venv"
           "$RUNNER_TEMP/venv/bin/pip" install -r packaging/tests/requirements.txt
-      - name: Build
-        run: packaging/build --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+      - name: Build, and record the peak memory in the summary
+        run: |
+          /usr/bin/time --append --output "$GITHUB_STEP_SUMMARY" --format 'The build took %E. Its largest process had a peak of %M KiB.' \
+            packaging/build --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - name: Check
         run: sudo env "PATH=$RUNNER_TEMP/venv/bin:$PATH" packaging/check target/artifacts
       - uses: actions/upload-artifact@v7
@@ -63,7 +87,10 @@ jobs:
     runs-on: macos-15
     steps:
       - uses: actions/checkout@v7
-      - run: cargo build --release --locked -p ottla
+      - run: rustup toolchain install
+      # This runner has only 7 GB. The summary's "maximum resident set size" is that of the largest process, in bytes.
+      - name: Build, and record the peak memory in the summary
+        run: /usr/bin/time -l -a -o "$GITHUB_STEP_SUMMARY" cargo build --release --locked -p ottla
         env: {CARGO_PROFILE_RELEASE_STRIP: symbols, MACOSX_DEPLOYMENT_TARGET: "11.0"}
       - uses: actions/upload-artifact@v7
         with: {name: macos, path: target/release/ottla, overwrite: true}
@@ -73,19 +100,24 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v7
+      - run: rustup toolchain install
       - uses: actions/setup-python@v7
+        with: {python-version-file: .python-version}
+      - uses: actions/setup-node@v7
+        with: {node-version: 26}
       - uses: mamba-org/setup-micromamba@v3
+      - uses: ./.github/actions/java
       - run: |
-          micromamba create -y -p "$RUNNER_TEMP/mdbook" -c conda-forge kubernetes-helm mdbook
-          echo "$RUNNER_TEMP/mdbook/bin" >>"$GITHUB_PATH"
+          sudo apt-get update
+          sudo apt-get install -y buildah
+          micromamba create -y -p "$RUNNER_TEMP/tools" -c conda-forge kubernetes-helm mdbook
+          echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
       - uses: actions/download-artifact@v8
         with: {name: ubuntu-24.04-arm, path: target/artifacts}
       - uses: actions/download-artifact@v8
         with: {name: ubuntu-24.04, path: target/artifacts}
       - uses: actions/download-artifact@v8
         with: {name: macos, path: target/macos}
-      - name: Check that the packaged crates compile
-        run: .ci/package
       - name: Add the packages for macOS, what the platforms share, and the checksums
         run: |
           tar -xzf target/artifacts/*-x86_64-static.tar.gz -C "$RUNNER_TEMP" --strip-components=1
@@ -144,6 +176,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/download-artifact@v8
         with: {name: release, path: target/artifacts}
+      - run: sudo apt-get update && sudo apt-get install -y skopeo
       - name: Push to GitHub's registry
         id: push
         env:
@@ -174,6 +207,9 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+        with: {python-version-file: .python-version}
+      - run: pip install twine
       - uses: actions/download-artifact@v8
         with: {name: release, path: target/artifacts}
       - run: packaging/publish pypi
@@ -204,6 +240,9 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v7
+      - run: rustup toolchain install
+      - uses: actions/setup-python@v7
+        with: {python-version-file: .python-version}
       - run: packaging/publish crates
         env:
           CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_TOKEN }}

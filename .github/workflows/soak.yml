@@ -15,7 +15,9 @@ jobs:
     timeout-minutes: 350
     steps:
       - uses: actions/checkout@v7
+      - run: rustup toolchain install
       - uses: actions/setup-python@v7
+        with: {python-version-file: .python-version}
       - uses: mamba-org/setup-micromamba@v3
       - name: Install the tools
         run: |
