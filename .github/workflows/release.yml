@@ -69,7 +69,7 @@ jobs:
           sudo apt-get update
           sudo apt-get install -y buildah busybox-static docker-registry kcat libnss-myhostname skopeo socat time umoci
           python3 -m venv "$RUNNER_TEMP/venv"
-          "$RUNNER_TEMP/venv/bin/pip" install -r packaging/tests/requirements.txt
+          "$RUNNER_TEMP/venv/bin/pip" install --requirement packaging/tests/requirements.txt --constraint tests/lib/constraints.txt
       - name: Build, and record the peak memory in the summary
         run: |
           /usr/bin/time --append --output "$GITHUB_STEP_SUMMARY" --format 'The build took %E. Its largest process had a peak of %M KiB.' \

@@ -91,17 +91,19 @@ locked() {
   { ! command -v flock >/dev/null || flock 9; "${@:2}"; } 9>"$COMPAT_HOME/locks/${1//\//-}"
 }
 
-# python_venv NAME [REQUIREMENTS]: a virtual environment, by default with clients/NAME/requirements.txt in it
+# python_venv NAME [REQUIREMENTS]: a virtual environment, by default with clients/NAME/requirements.txt in it. lib/constraints.txt applies.
 python_venv() { locked "venv-$1" install_venv "$@"; }
 install_venv() {
   local venv=$COMPAT_HOME/$1/venv pinned=${2:-$COMPAT/clients/$1/requirements.txt}
+  local constraints=$COMPAT/lib/constraints.txt
   need python3
-  stale "$pinned" "$venv/pinned" || return 0
+  stale "$pinned" "$venv/pinned" || stale "$constraints" "$venv/constraints" || return 0
   rm -rf "$venv"
   # In the repository, so that .python-version applies.
   (cd "$COMPAT" && python3 -m venv "$venv") || absent "python3 cannot make a virtual environment"
-  "$venv/bin/pip" --quiet --disable-pip-version-check install --requirement "$pinned" >&2 || absent "pip cannot install $(head -1 "$pinned")"
+  "$venv/bin/pip" --quiet --disable-pip-version-check install --requirement "$pinned" --constraint "$constraints" >&2 || absent "pip cannot install $(head -1 "$pinned")"
   fresh "$pinned" "$venv/pinned"
+  fresh "$constraints" "$venv/constraints"
 }
 
 # run_isolated VENV SCRIPT args…: ends as that Python script under `isolated`, with OTTLA set and this folder on its path

@@ -70,6 +70,7 @@ def install_clients() -> None:
     if not any(Path("/usr/lib").glob("*/sasl2/libgssapiv2.so*")):
         absent("the GSSAPI module of Cyrus SASL is not installed")
     pinned = [f"--requirement={HERE.parent / 'clients' / name}/requirements.txt" for name in ("kafka-python", "confluent-kafka")]
+    pinned.append(f"--constraint={HERE.parent / 'lib/constraints.txt'}")
     shell("locked", "security", "python3", "-m", "venv", CLIENTS_HOME)
     shell("locked", "security", "env", "CFLAGS=-O0 -g0", CLIENTS_HOME / "bin/pip", "install", "--quiet", *pinned, "gssapi==1.10.1")
     shell("locked", "security", "go", "build", "-C", HERE / "franz-go", "-o", CLIENTS_HOME / "franz-go", ".")
