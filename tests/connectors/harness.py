@@ -24,8 +24,9 @@ from cluster import (
     start,
     until,
 )
+from postgresql import Postgres
 
-__all__ = ["HOME", "OTTLA", "Server", "Wrong", "apache_worker", "consume", "http", "jars", "kill_rounds", "listens", "main", "mysql_program", "mysql_server", "mysql_sql", "ottla", "postgres", "produce", "put", "run", "seaweed_server", "standalone_worker", "status", "until", "usage"]
+__all__ = ["HOME", "OTTLA", "Postgres", "Server", "Wrong", "apache_worker", "consume", "http", "jars", "kill_rounds", "listens", "main", "mysql_program", "mysql_server", "mysql_sql", "ottla", "postgres", "produce", "put", "run", "seaweed_server", "standalone_worker", "status", "until", "usage"]
 OTTLA = program()
 HOME = Path(tempfile.mkdtemp())
 HOME.chmod(0o777)
@@ -105,13 +106,10 @@ def usage(server):
 
 
 def postgres():
-    folder, user = max(Path("/usr/lib/postgresql").iterdir()) / "bin", "postgres" if os.getuid() == 0 else None
-    subprocess.run([folder / "initdb", "-A", "trust", "-U", "root", "-D", HOME / "pg"], check=True, capture_output=True, user=user, cwd=HOME)
-    client = ["psql", "-h127.0.0.1", "-Uroot", "-dpostgres", "-qAtc"]
-    options = ["-D", HOME / "pg", "-cwal_level=logical", "-clisten_addresses=127.0.0.1", "-cunix_socket_directories="]
-    Server("postgres", [folder / "postgres", *options], 5432, lambda: subprocess.run([*client, "SELECT"], capture_output=True, check=False).returncode == 0, user)
-    run(*client, "CREATE SCHEMA shop")
-    return lambda statements: run(*client, statements)
+    """Starts a server with the schema `shop`, and returns a function that runs statements."""
+    server = Postgres(HOME / "pg").initialize().start()
+    server.sql("CREATE SCHEMA shop")
+    return server.sql
 
 
 def mysql_sql(statements):

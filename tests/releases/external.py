@@ -15,10 +15,11 @@ from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.exceptions import NoSuchTableError
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "connectors"))
-from harness import HOME, OTTLA, Server, consume, http, produce, put, run, until
+from harness import HOME, OTTLA, Postgres, Server, consume, http, produce, put, run, until
 
-POSTGRES = Path("/usr/lib/postgresql/15/bin")
-PSQL = ["psql", "-h127.0.0.1", "-Uroot", "-dpostgres", "-qAtc"]
+# The archives have data directories of this version.
+POSTGRES = Postgres(HOME / "postgres", programs=Path("/usr/lib/postgresql/15/bin"))
+PSQL = POSTGRES.client
 MARIADB = ["mariadb", "--no-defaults", "-h127.0.0.1", "-uroot", "-e"]
 MARIADB_FILES = ["--no-defaults", "--user=root", f"--datadir={HOME}/mariadb", "--innodb-log-file-size=4M"]
 SOURCE = "127.0.0.1:9192"
@@ -43,12 +44,11 @@ def start_node(name, port, *settings):
 
 def start_other_systems():
     run("chown", "-R", "postgres", "postgres")
-    postgres = [POSTGRES / "postgres", "-Dpostgres", "-cwal_level=logical", "-clisten_addresses=127.0.0.1", "-cunix_socket_directories="]
     mariadb = ["mariadbd", *MARIADB_FILES, "--bind-address=127.0.0.1", "--socket=socket", "--server-id=1", "--log-bin=binlog", "--binlog-format=ROW"]
     # SeaweedFS has sockets at fixed paths in /tmp.
     seaweed = "mount --bind seaweed /tmp && exec weed server -dir /tmp -ip 127.0.0.1 -ip.bind 127.0.0.1 -master.volumeSizeLimitMB 64 -volume.max 100 -s3 -s3.port.iceberg 8181"
     return [
-        Server("postgres", postgres, 5432, lambda: succeeds(*PSQL, "SELECT"), "postgres"),
+        POSTGRES.start(),
         Server("mariadb", mariadb, 3306, lambda: succeeds(*MARIADB, "SELECT 1")),
         Server("seaweed", ["unshare", "--mount", "sh", "-c", seaweed], 8181),
         start_node("source", 9192, f"listeners=PLAINTEXT://{SOURCE},CONTROLLER://127.0.0.1:9193", "log.dirs=source", "ottla.services=none"),
@@ -122,7 +122,7 @@ def change(operation, number, column="name"):
 
 
 def record(archive, has_capture):
-    subprocess.run([POSTGRES / "initdb", "-Atrust", "-Uroot", "-EUTF8", "--locale=C", "--wal-segsize=1", "-Dpostgres"], check=True, capture_output=True, user="postgres")
+    POSTGRES.initialize("--encoding=UTF8", "--locale=C", "--wal-segsize=1")
     run("mariadb-install-db", *MARIADB_FILES, "--auth-root-authentication-method=normal", "--skip-test-db")
     Path("seaweed").mkdir()
     servers = start_other_systems()

@@ -12,6 +12,7 @@ from pathlib import Path
 import boto3
 import cluster
 import psycopg
+from postgresql import Postgres
 from pyiceberg.catalog.rest import RestCatalog
 from volume import Volume
 
@@ -121,11 +122,8 @@ class Site:
                              f"--override=listeners=PLAINTEXT://{STANDBY},CONTROLLER://127.0.0.1:9093", "--override=log.dirs=standby")
 
     def start_database(self):
-        programs = max(Path("/usr/lib/postgresql").iterdir()) / "bin"
-        assert spawn("postgres", programs / "initdb", "-N", "-Atrust", "-Uroot", "/run/postgres", user="postgres", cwd="/").wait() == 0
-        Path("/run/postgres/pg_hba.conf").write_text("host all all samenet trust\n")
-        spawn("postgres", programs / "postgres", "-D/run/postgres", "-cwal_level=logical", f"-h{HOST}", "-k/run", user="postgres", cwd="/")
-        until("PostgreSQL", database)
+        server = Postgres(Path("/run/postgres"), host=HOST, log=Path("postgres.log"), **DETACHED)
+        server.initialize(access_rules="host all all samenet trust\n").start()
 
     def start_store(self):
         """SeaweedFS has sockets at fixed paths in /tmp, so it gets its own."""

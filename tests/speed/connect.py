@@ -10,9 +10,7 @@ Prints a table; what is not there is left out, with the reason. Everything liste
 
 import http.client
 import json
-import os
 import pathlib
-import pwd
 import shutil
 import subprocess
 import sys
@@ -33,6 +31,7 @@ from cluster import (
     time_when,
     until,
 )
+from postgresql import Postgres, installed_programs
 
 OTTLA = program()
 JSON = "org.apache.kafka.connect.json.JsonConverter"
@@ -149,25 +148,12 @@ def starts(who: str, home: pathlib.Path, broker: str) -> tuple[float, int]:
 
 def rows(home: pathlib.Path, broker: str, count: int) -> tuple[float, float] | str:
     """Rows a second by the connector, and by COPY and one merge; or why not."""
-    programs = sorted(pathlib.Path("/usr/lib/postgresql").glob("*/bin")) + [pathlib.Path(shutil.which("postgres") or "/-").parent]
-    programs = [folder for folder in programs if (folder / "initdb").exists()]
-    if not programs or shutil.which("psql") is None:
+    if not installed_programs() or shutil.which("psql") is None:
         return "PostgreSQL is not installed"
-    owner = "postgres" if os.getuid() == 0 else pwd.getpwuid(os.getuid()).pw_name
-    user = owner if os.getuid() == 0 else None
-    data, port = home / "postgres", free_port()
-    data.mkdir()
-    shutil.chown(data, owner)
+    port = free_port()
     home.chmod(0o755)
-    subprocess.run([programs[0] / "initdb", "-D", data, "-U", "tester", "-A", "trust"], check=True, capture_output=True, user=user, cwd=data)
-    options = ["-c", "listen_addresses=127.0.0.1", "-c", "unix_socket_directories=", "-c", "max_wal_size=4GB"]
-    server = start([str(programs[0] / "postgres"), "-D", str(data), "-p", str(port), *options], home / "postgres.log", user)
-
-    def sql(text: str) -> str:
-        command = ["psql", "-h", "127.0.0.1", "-p", str(port), "-U", "tester", "-d", "postgres", "-qAtc", text]
-        return subprocess.run(command, check=False, capture_output=True, text=True).stdout.strip()
-
-    until("a database", lambda: sql("SELECT 1") == "1")
+    server = Postgres(home / "postgres", port, ["wal_level=replica", "max_wal_size=4GB"]).initialize().start()
+    sql = server.sql
     people = [{"id": number, "name": f"customer {number}", "city": f"city {number % 997}", "cents": number * 37 % 100_003} for number in range(count)]
     table = home / "rows.json"
     table.write_text("".join(json.dumps(one) + "\n" for one in people), encoding="utf-8")
@@ -178,9 +164,10 @@ def rows(home: pathlib.Path, broker: str, count: int) -> tuple[float, float] | s
     rate = 0.0
     for turn in ("new", "again"):
         # The second time each row is there, and changes.
-        sql("UPDATE rows SET cents = -1")
+        if turn == "again":
+            sql("UPDATE rows SET cents = -1")
         begun = worker.put(f"sink-{turn}", converter | {
-            "connector.class": "io.confluent.connect.jdbc.JdbcSinkConnector", "connection.url": f"jdbc:postgresql://127.0.0.1:{port}/postgres?user=tester",
+            "connector.class": "io.confluent.connect.jdbc.JdbcSinkConnector", "connection.url": f"jdbc:postgresql://127.0.0.1:{port}/postgres?user=root",
             "topics": "rows", "auto.create": "true", "insert.mode": "upsert", "pk.mode": "record_value", "pk.fields": "id",
             # Each poll is a transaction; 500 records, the default, are a small one.
             "consumer.override.max.poll.records": "20000", "batch.size": "20000",
@@ -195,9 +182,9 @@ def rows(home: pathlib.Path, broker: str, count: int) -> tuple[float, float] | s
     sql(f"\\copy staging ({columns}) FROM '{text}'")
     sql(f"INSERT INTO bare ({columns}) SELECT {columns} FROM staging ON CONFLICT (id) DO UPDATE SET name = excluded.name, city = excluded.city, cents = excluded.cents")
     bare = count / (time.monotonic() - begun)
-    if sql("SELECT count(*) FROM bare JOIN rows USING (id, name, city, cents)") != str(count):
+    if sql("SELECT count(*) FROM bare JOIN rows USING (id, name, city, cents)").strip() != str(count):
         sys.exit("the tables differ")
-    end(server)
+    server.shut_down()
     return rate, bare
 
 

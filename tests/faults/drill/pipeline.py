@@ -7,7 +7,6 @@
 import json
 import re
 import select
-import signal
 import socket
 import socketserver
 import subprocess
@@ -21,7 +20,7 @@ from pathlib import Path
 import boto3
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "connectors"))
-from harness import HOME, OTTLA, Server, Wrong, http, seaweed_server, until
+from harness import HOME, OTTLA, Postgres, Server, Wrong, http, seaweed_server, until
 
 EAST = "127.0.0.1:9192"
 ORDERS = "shop.public.orders"
@@ -46,27 +45,19 @@ def aws(service):
     return boto3.client(service, endpoint_url=KEYS["s3.endpoint"], aws_access_key_id="testuser", aws_secret_access_key="testsecret", region_name="us-east-1")
 
 
-class Postgres(Server):
+class Database(Postgres):
     """Its user `app` needs a password."""
 
     def __init__(self, name, port):
-        folder, data = max(Path("/usr/lib/postgresql").iterdir()) / "bin", HOME / name
-        subprocess.run([folder / "initdb", "--no-sync", "-U", "root", "-D", data], check=True, capture_output=True, user="postgres", cwd=HOME)
-        (data / "pg_hba.conf").write_text("host all root 127.0.0.1/32 trust\nhost all app 127.0.0.1/32 scram-sha-256\n")
-        self.client = ["psql", "-h127.0.0.1", f"-p{port}", "-Uroot", "-dpostgres", "-qAtc"]
-        options = ["-D", data, f"-p{port}", "-cwal_level=logical", "-cfsync=off", "-clisten_addresses=127.0.0.1", "-cunix_socket_directories="]
-        super().__init__(name, [folder / "postgres", *options], port, lambda: command(*self.client, "SELECT", check=False).returncode == 0, "postgres")
+        super().__init__(HOME / name, port, ["fsync=off"])
+        self.initialize(access_rules="host all root 127.0.0.1/32 trust\nhost all app 127.0.0.1/32 scram-sha-256\n").start()
         self.sql("CREATE ROLE app LOGIN REPLICATION PASSWORD 'first'")
 
     def sql(self, statements):
-        return command(*self.client, statements).stdout.strip()
+        return super().sql(statements).strip()
 
     def disconnect(self):
         self.sql("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'app'")
-
-    def shut_down(self):
-        self.process.send_signal(signal.SIGINT)
-        self.process.wait(120)
 
 
 class CatalogProxy(socketserver.ThreadingTCPServer):
@@ -104,7 +95,7 @@ class Pipeline:
 
     def __init__(self, servers, console, metrics):
         self.servers, self.console, self.metrics = servers, console, metrics
-        self.source, self.target = Postgres("source", 5432), Postgres("target", 5433)
+        self.source, self.target = Database("source", 5432), Database("target", 5433)
         self.store, self.catalog = seaweed_server(), CatalogProxy()
         until("the bucket", lambda: aws("s3tables").create_table_bucket(name="lake"), pause=1, retry=(Exception,))
         (HOME / "east.properties").write_text(f"listeners=PLAINTEXT://{EAST},CONTROLLER://127.0.0.1:9193\nlog.dirs=east\nottla.http.address=127.0.0.1:0\n")
