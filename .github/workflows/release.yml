@@ -21,7 +21,7 @@ jobs:
         run: |
           version=${GITHUB_REF_NAME#v}
           grep -qxF "version = \"$version\"" Cargo.toml || { echo "the tag is not the version in Cargo.toml"; exit 1; }
-          test "$(awk '/^## / { print $2; exit }' CHANGELOG.md)" = "$version" || { echo "CHANGELOG.md does not start with $version"; exit 1; }
+          [[ $(grep -m 1 '^## ' CHANGELOG.md) = "## $version - "[0-9]* ]] || { echo "CHANGELOG.md does not start with $version and its date"; exit 1; }
       - run: rustup toolchain install
       - uses: actions/setup-python@v7
         with: {python-version-file: .python-version}
