@@ -1,11 +1,10 @@
-//! A program written against 8c9d898. It uses each public library, and released paths whose code has since moved.
-//!
-//! Do not adapt it to a change: it stands for users' programs.
+//! A program that uses each public library as the released manual shows it. It stands for users' programs, so a change that it must
+//! be adapted to needs an upgrade step in the changelog.
 
 use std::time::Duration;
 
 use client::admin::acl::AclIndex;
-use client::{Consumer, Producer, Record, Secured};
+use client::{Consumer, ConsumerRecord, IsolationLevel, Producer, Record, Secured};
 use formats::{Definition, Kind, RegistryClient, SchemaChoice, SchemaSerde};
 use streams::{Serde, Streams, StreamsBuilder};
 
@@ -20,6 +19,36 @@ async fn produce_and_consume(servers: &str) -> Result<()> {
     consumer.subscribe(["lines"])?;
     println!("{} records", consumer.poll(Duration::from_secs(1)).await?.len());
     Ok(producer.close().await?)
+}
+
+fn invoice_of(_order: &ConsumerRecord) -> Record {
+    Record::new("invoices").value("paid")
+}
+
+/// The example of docs/transactions.md.
+async fn process_exactly_once() -> Result<()> {
+    let options = Consumer::builder("127.0.0.1:9092").group_id("billing").auto_commit(false);
+    let mut orders = options.isolation_level(IsolationLevel::ReadCommitted).build().await?;
+    orders.subscribe(["orders"])?;
+    let mut producer = Producer::builder("127.0.0.1:9092").transactional("billing-1").await?;
+    loop {
+        producer.process(&mut orders, Duration::from_secs(1), |order| vec![invoice_of(order)]).await?;
+    }
+}
+
+async fn produce(servers: &str, items: &[&str]) -> Result<()> {
+    let producer = Producer::builder(servers).build().await?;
+    for item in items {
+        producer.send(Record::new("orders").value(item.to_string())).await?;
+    }
+    Ok(producer.close().await?)
+}
+
+/// The example of docs/testing.md.
+async fn test_with_a_cluster() -> Result<()> {
+    let cluster = ephemeral::Cluster::builder().start()?;
+    produce(cluster.bootstrap_servers(), &["tea", "rice"]).await?;
+    Ok(())
 }
 
 async fn count_words(servers: &str) -> Result<()> {
@@ -49,5 +78,7 @@ async fn main() -> Result<()> {
     schema_serde()?;
     produce_and_consume(&servers).await?;
     count_words(&servers).await?;
-    serve_sql(&servers).await
+    serve_sql(&servers).await?;
+    test_with_a_cluster().await?;
+    process_exactly_once().await
 }

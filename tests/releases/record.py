@@ -232,7 +232,7 @@ def record() -> None:
     if COMMIT not in ("8c9d898", "81e394ad"):
         settings += " ottla.log.journal.enable=true"
         steps = [views, validation, journal, *steps]
-    if COMMIT not in ("8c9d898", "81e394ad", "39fa3469", "7bde5034"):
+    if COMMIT not in ("8c9d898", "81e394ad", "7bde5034"):
         steps = [tables, *steps]
     with serving(8088, *overrides(settings.split()), killed=True):
         for step in steps:

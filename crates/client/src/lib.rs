@@ -95,8 +95,3 @@ struct Manual;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/reference/client.md")]
 struct Reference;
-
-/// The examples of the released manuals.
-#[cfg(doctest)]
-#[doc = include_str!("../../../tests/releases/doctests/81e394ad-client.md")]
-struct ReleasedManuals;

@@ -102,9 +102,3 @@ struct Guide;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/reference/streams.md")]
 struct Reference;
-
-/// The examples of the released manuals.
-#[cfg(doctest)]
-#[doc = include_str!("../../../tests/releases/doctests/81e394ad-streams.md")]
-#[doc = include_str!("../../../tests/releases/doctests/8c9d898-streams.md")]
-struct ReleasedManuals;

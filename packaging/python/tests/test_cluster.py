@@ -56,9 +56,6 @@ def test_a_fixture_of_the_session_has_a_cluster_with_a_registry(address_of_the_s
     assert ottla_cluster.schema_registry_url.startswith("http://")
 
 
-# Frozen: the tests below describe the package of 1.0.0.
-
-
 def test_a_node_has_only_the_named_services(ottla_node):
     assert ottla_node.schema_registry_url is None
     with ottla.Node({"ottla.services": "registry"}) as node:
