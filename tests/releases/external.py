@@ -30,7 +30,7 @@ CATALOG = {
 # The archive gets older, so nothing in it may expire.
 NO_EXPIRY = ["log.retention.ms=-1", "offsets.retention.minutes=2147483647"]
 # Later ones also record `ottla connector capture` and its copy in Iceberg.
-RELEASES_WITHOUT_CAPTURE = ("81e394ad", "39fa3469", "7bde5034")
+RELEASES_WITHOUT_CAPTURE = ("81e394ad", "7bde5034")
 
 
 def succeeds(*command):
