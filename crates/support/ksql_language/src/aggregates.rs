@@ -21,10 +21,12 @@ pub use exact::Exact;
 
 /// An instantiated aggregate function. `arguments` are the column values, without the trailing literals.
 pub trait Aggregate: Send + Sync {
+    /// Returns the state of a group that has no rows yet.
     fn initial(&self) -> Value {
         Value::Null
     }
 
+    /// Returns the state after one more row.
     fn add(&self, state: Value, arguments: &[Value]) -> Value;
 
     /// Whether `add` takes one more argument: a BIGINT that grows with each row of a group.
@@ -50,6 +52,7 @@ pub trait Aggregate: Send + Sync {
         true
     }
 
+    /// Computes the value of the SQL function from a state.
     fn result(&self, state: &Value) -> Value {
         state.clone()
     }
@@ -57,7 +60,7 @@ pub trait Aggregate: Send + Sync {
 
 /// The parameters for instantiating an aggregate.
 pub struct Made<'a> {
-    /// The types of the columns, and that of the result.
+    /// The types of the arguments that are columns.
     pub kinds: &'a [SqlType],
     pub result: &'a SqlType,
     /// The literal arguments that follow the columns.
@@ -71,11 +74,14 @@ pub struct Made<'a> {
     pub plan_version: PlanVersion,
 }
 
+/// An entry in the registry of aggregate functions.
 pub struct Definition {
     pub name: &'static str,
+    /// The overloads, in the notation of [`crate::functions::signature`].
     pub signatures: &'static str,
     /// How many of the arguments are columns at most; the rest are literals.
     pub columns: usize,
+    /// The description that users see.
     pub about: &'static str,
     /// Whether rows can be retracted.
     pub undoes: bool,
@@ -98,7 +104,7 @@ pub fn register_for_tests(definitions: &'static [Definition]) {
     FOR_TESTS.get_or_init(|| by_name(definitions.iter()));
 }
 
-fn known(name: &str) -> Option<&'static (&'static Definition, Vec<Signature>)> {
+fn lookup(name: &str) -> Option<&'static (&'static Definition, Vec<Signature>)> {
     BUILT_IN.get(name).or_else(|| FOR_TESTS.get()?.get(name))
 }
 
@@ -107,16 +113,16 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 }
 
 pub fn is_aggregate(name: &str) -> bool {
-    known(name).is_some()
+    lookup(name).is_some()
 }
 
 pub fn find(name: &str) -> Option<&'static Definition> {
-    known(name).map(|(definition, _)| *definition)
+    lookup(name).map(|(definition, _)| *definition)
 }
 
 /// Returns the parameter types and the result type. `TOPK` with several columns returns structs.
 pub fn resolved(name: &str, kinds: &[Option<SqlType>]) -> Result<(Vec<SqlType>, SqlType)> {
-    let (_, signatures) = known(name).expect("the caller checked the name");
+    let (_, signatures) = lookup(name).expect("the caller checked the name");
     if name == "TOPK" && kinds.len() > 2 {
         return topk::with_columns(kinds);
     }

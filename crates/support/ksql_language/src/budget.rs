@@ -1,4 +1,5 @@
-//! The memory and time budget of a row. Every value that its expressions build counts against it, including intermediate ones.
+//! The memory and time budget of a row. Every value that the row's expressions build counts against the budget, even
+//! an intermediate one.
 //! Every loop whose cost is not linear in its input must [`spend`] its steps.
 //!
 //! Values share their parts, so a value counts with the size that it has when it is written out.
@@ -26,27 +27,28 @@ const ALLOCATION: usize = 16;
 pub const ITEM: usize = size_of::<Value>() + ALLOCATION;
 /// How long the expressions of one row may run.
 const TIME_MAX: Duration = Duration::from_secs(60);
-/// The clock is read once in so many steps. A step is about the work for one byte.
+/// The number of steps between two readings of the clock. A step is about the work for one byte.
 const STEPS_PER_CHECK: usize = 1 << 16;
 /// The least that a call spends, so that the clock is also read between calls whose cost is unknown.
 pub(crate) const CALL_STEPS: usize = 256;
-/// A constant that the planner evaluates may take one step for so many bytes of its budget. It is limited by steps and not by
-/// time, so that each replay of a statement has the same outcome.
+/// A constant that the planner evaluates may take one step per this many bytes of its budget. Constants are limited by
+/// steps and not by time, so that each replay of a statement has the same outcome.
 const BYTES_PER_CONSTANT_STEP: usize = 4;
-/// The limits of an account that has run out of time, and of steps.
+/// This and the next three values are markers. One of them replaces [`Account::limit`] when a row fails for a reason
+/// other than memory.
 const OUT_OF_TIME: usize = usize::MAX;
 const OUT_OF_STEPS: usize = usize::MAX - 1;
-/// Those of an account whose row has overflowed.
 const INTEGER_OVERFLOW: usize = usize::MAX - 2;
 const BIGINT_OVERFLOW: usize = usize::MAX - 3;
-/// Expressions with more operands than this together are not [brief](is_brief).
+/// Expressions that together have more operands than this are not [brief](is_brief).
 const BRIEF_OPERANDS_MAX: usize = 64;
 
+/// The memory budget of the row that this thread is evaluating.
 #[derive(Clone, Copy)]
 struct Account {
-    /// Zero outside [`Budget::run`].
+    /// The budget in bytes, or a marker such as [`OUT_OF_TIME`]. Zero outside [`Budget::run`].
     limit: usize,
-    /// `None` once the budget is exceeded.
+    /// The bytes that remain, or `None` once the row has failed.
     left: Option<usize>,
 }
 
@@ -54,7 +56,7 @@ thread_local! {
     static ACCOUNT: Cell<Account> = const { Cell::new(Account { limit: 0, left: Some(usize::MAX) }) };
     /// The steps of this row since the clock was last read.
     static STEPS: Cell<usize> = const { Cell::new(0) };
-    /// When the clock was first read for this row, and the steps that it has left.
+    /// When the clock was first read for this row, and how many steps the row has left.
     static CLOCK: Cell<(Option<Instant>, usize)> = const { Cell::new((None, usize::MAX)) };
     static OUTPUT: Cell<u64> = const { Cell::new(0) };
 }
@@ -109,7 +111,8 @@ impl Default for Budget {
     }
 }
 
-/// Also restores the account after a panic, because the thread goes on to serve other queries.
+/// Restores the enclosing account when dropped. That includes a panic, after which the thread goes on to serve other
+/// queries.
 struct Restore(Account);
 
 impl Drop for Restore {
@@ -123,13 +126,14 @@ impl Budget {
         Self(bytes)
     }
 
-    /// Also the most that a batch of input records may decompress to.
+    /// Returns the budget in bytes, which is also the most that a batch of input records may decompress to.
     pub fn bytes(self) -> usize {
         self.0
     }
 
-    /// Runs the work for one row. A nested call starts with the memory that the enclosing one has left, and refunds what it
-    /// used. Its time starts anew, because a slow client delays the rows of a join or of EXPLODE.
+    /// Runs the work for one row. A nested call starts with the memory that the enclosing call has left, and refunds
+    /// what it used. The time limit starts anew in a nested call, because a slow client delays the rows of a join or
+    /// of EXPLODE.
     #[inline]
     pub fn run<T>(self, work: impl FnOnce() -> T) -> Result<T, Exceeded> {
         let outer = Restore(ACCOUNT.get());
@@ -138,6 +142,7 @@ impl Budget {
         }
         STEPS.set(0);
         CLOCK.set((None, usize::MAX));
+
         let result = work();
         check().map(|()| result)
     }
@@ -153,8 +158,8 @@ impl Budget {
         if is_brief([constant]) { run() } else { off_workers(run) }
     }
 
-    /// Evaluates a literal parameter of a stored statement. Its budget is small, because a statement can have thousands and
-    /// other statements wait while it is replayed.
+    /// Evaluates a literal parameter of a stored statement. The budget is small, because a statement can have
+    /// thousands of parameters, and other statements wait while it is replayed.
     pub fn run_parameter<T>(parameter: &Expression, work: impl FnOnce() -> T) -> Result<T, Exceeded> {
         Self(256 << 10).run_constant(parameter, work).map_err(|_| Exceeded(OUT_OF_STEPS))
     }
@@ -178,6 +183,7 @@ pub fn check() -> Result<(), Exceeded> {
     left.map(drop).ok_or(Exceeded(limit))
 }
 
+/// Changes the bytes that the current row has left. The row fails if `change` returns `None`.
 #[inline]
 fn update(change: impl FnOnce(usize) -> Option<usize>) -> Result<(), Exceeded> {
     let Account { limit, left } = ACCOUNT.get();
@@ -197,11 +203,12 @@ pub fn overflow(is_bigint: bool) -> Exceeded {
     Exceeded(limit)
 }
 
+/// Deducts `bytes` from the budget of the current row.
 pub fn charge(bytes: usize) -> Result<(), Exceeded> {
     update(|left| left.checked_sub(bytes))
 }
 
-/// Announces work of about so many steps. Fails once the row has run out of time.
+/// Accounts for work of about `steps` steps. Fails once the row has run out of time.
 #[inline]
 pub(crate) fn spend(steps: usize) -> Result<(), Exceeded> {
     let steps = STEPS.get().saturating_add(steps);
@@ -213,7 +220,7 @@ pub(crate) fn spend(steps: usize) -> Result<(), Exceeded> {
     read_clock(steps)
 }
 
-/// Runs work that cannot [`spend`] its steps, and ends it once the row has run out of time.
+/// Runs work that cannot [`spend`] its steps. Interrupts it and returns `None` once the row has run out of time.
 pub(crate) fn in_time<T>(work: impl FnOnce() -> T) -> Option<T> {
     let is_out_of_time = || {
         let steps = STEPS.get();
@@ -224,19 +231,22 @@ pub(crate) fn in_time<T>(work: impl FnOnce() -> T) -> Option<T> {
     ::formats::interruption::interruptible(is_out_of_time, work).ok()
 }
 
+/// Deducts `steps`, and fails the row if it has run out of steps or of time.
 #[cold]
 fn read_clock(steps: usize) -> Result<(), Exceeded> {
     let (since, left) = CLOCK.get();
     let since = since.unwrap_or_else(Instant::now);
     CLOCK.set((Some(since), left.saturating_sub(steps)));
+
     if is_open() && check().is_ok() && (steps > left || since.elapsed() > TIME_MAX) {
         ACCOUNT.set(Account { limit: if steps > left { OUT_OF_STEPS } else { OUT_OF_TIME }, left: None });
     }
-    // After a failure, each later call comes here.
+
+    // The step counter is reset only on success, so that after a failure every later `spend` comes here and fails too.
     check().map(|()| STEPS.set(0))
 }
 
-/// Whether the last row of this thread did so much work that its query should check for its client.
+/// Whether the last row of this thread did so much work that its query should check if the client is still there.
 #[inline]
 pub fn was_costly() -> bool {
     CLOCK.get().0.is_some()
@@ -261,7 +271,8 @@ pub(crate) fn charge_value(value: &Value, kind: &SqlType) -> Result<(), Exceeded
     update(|left| subtract(left, value, kind))
 }
 
-/// Checks that so much is left, before a result that can be far larger than its arguments is built.
+/// Checks that `bytes` are left, without deducting them. Call this before building a result that can be far larger
+/// than its arguments.
 pub fn reserve(bytes: usize) -> Result<(), Exceeded> {
     update(|left| (bytes <= left).then_some(left))
 }
@@ -271,7 +282,8 @@ pub(crate) fn reserve_value(value: &Value, kind: &SqlType) -> Result<(), Exceede
     update(|left| subtract(left, value, kind).map(|_| left))
 }
 
-/// Appends a result row to `row`. It costs what computing it costs, or its size if that is more: a row can repeat a large column.
+/// Appends the values of a result to `row`. The row is charged for what computing it costs, or for its size if that is
+/// more, because a row can repeat a large column.
 #[inline]
 pub fn build_row<'a>(
     row: &mut Vec<Value>,
@@ -295,7 +307,8 @@ pub fn output() -> u64 {
     OUTPUT.get()
 }
 
-/// Subtracts the heap size of a value. Stops as soon as that exceeds `left`, which bounds the time as well.
+/// Subtracts the heap size of a value from `left`. Returns `None` as soon as the size exceeds `left`, which also
+/// bounds the time.
 #[inline]
 fn subtract(left: usize, value: &Value, kind: &SqlType) -> Option<usize> {
     let bytes = match (value, kind) {
@@ -310,7 +323,8 @@ fn subtract(left: usize, value: &Value, kind: &SqlType) -> Option<usize> {
     left.checked_sub(ALLOCATION + bytes + padding)
 }
 
-/// `kind` may be the target of a cast, and need not have the shape of the value.
+/// Like [`subtract`], for an array, map or struct. `kind` may be the target of a cast, and need not have the shape of
+/// the value.
 fn subtract_parts(left: usize, value: &Value, kind: &SqlType) -> Option<usize> {
     let slots = |count: usize| left.checked_sub(ALLOCATION + count * size_of::<Value>());
     match (value, kind) {
@@ -337,8 +351,9 @@ fn subtract_parts(left: usize, value: &Value, kind: &SqlType) -> Option<usize> {
 
 /// Estimates the memory of a JSON text as a `serde_json::Value`, without parsing it.
 pub fn decoded_json_size(text: &[u8]) -> usize {
-    /// A node, and the spare capacity of its parent.
+    /// The memory of one JSON value, including spare capacity in its parent.
     const NODE: usize = 2 * size_of::<serde_json::Value>();
+
     let (mut nodes, mut is_in_string, mut is_escaped) = (1, false, false);
     for byte in text {
         match byte {

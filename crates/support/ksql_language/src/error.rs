@@ -21,7 +21,7 @@ pub enum ErrorKind {
 /// The error of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
-    /// Its kind.
+    /// The category of the error.
     pub kind: ErrorKind,
     /// The error message.
     pub message: String,
@@ -66,6 +66,7 @@ impl Error {
         let Some(offset) = self.offset.filter(|offset| sql.is_char_boundary(*offset)) else {
             return self.message.clone();
         };
+
         let (line, column) = place(sql, offset);
         let start = sql[..offset].rfind('\n').map_or(0, |at| at + 1);
         let text = sql[start..].lines().next().unwrap_or_default();

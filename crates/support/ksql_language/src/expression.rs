@@ -47,7 +47,7 @@ pub struct Compiled {
     operand: Option<Operand>,
 }
 
-/// An expression whose value can be borrowed.
+/// A column or a constant, whose value can be borrowed instead of computed.
 #[derive(Clone)]
 enum Operand {
     Slot(usize),
@@ -103,7 +103,7 @@ impl Compiled {
         })
     }
 
-    /// Lets the row's time end at this operator.
+    /// Makes each evaluation of this operator spend steps, so that a row that has run out of time fails here.
     fn timed(self) -> Self {
         let run = self.run;
         let timed = move |env: &Env<'_>| {
@@ -143,7 +143,7 @@ fn is_container(kind: &SqlType) -> bool {
     matches!(kind, SqlType::Array(_) | SqlType::Map(..) | SqlType::Struct(_))
 }
 
-/// Makes a cast of a container check the budget first: it can add fields or digits to every item.
+/// Makes a cast of a container check the budget first, because the cast can add fields or digits to every item.
 fn bounded(cast: cast::Cast, from: &SqlType, to: &SqlType) -> cast::Cast {
     if !is_container(from) {
         return cast;
@@ -185,7 +185,8 @@ pub fn compile(expression: &Expression, slots: &[SqlType]) -> Result<Compiled> {
     Compiler::of(expression, slots).compile(expression)
 }
 
-/// Compiles an expression whose columns are variables, which its error then names.
+/// Compiles an expression in which column names refer to `variables`. An error message shows these names instead of
+/// slots.
 pub fn compile_with_variables(expression: &Expression, variables: Variables) -> Result<Compiled> {
     Compiler { variables, ..Compiler::of(expression, &[]) }.compile(expression)
 }
@@ -213,48 +214,55 @@ fn builds_value(expression: &Expression) -> bool {
     )
 }
 
-/// In a larger expression, each operator counts for the time of its row.
+/// In an expression with more subexpressions than this, every operator is [timed](Compiled::timed).
 const UNTIMED_PARTS_MAX: usize = 64;
 
+/// The names and types of variables. The type of an untyped NULL is `None`.
 type Variables = Vec<(String, Option<SqlType>)>;
 
 struct Compiler<'a> {
+    /// The types of the columns of a row.
     slots: &'a [SqlType],
     /// The arguments of lambdas, outer ones first.
     variables: Variables,
-    /// Memoizes compiled subexpressions. Many are compiled twice, first for their type, which would take
-    /// exponential time.
-    known: HashMap<*const Expression, Option<(Variables, Compiled)>>,
+    /// The compiled subexpressions, by their address. Many are compiled twice, first only for their type, which
+    /// without this cache would take exponential time.
+    ///
+    /// Only parts of the root expression have an entry, because the address of a temporary expression can be reused.
+    cache: HashMap<*const Expression, Option<(Variables, Compiled)>>,
 }
 
 impl<'a> Compiler<'a> {
-    fn of(whole: &'a Expression, slots: &'a [SqlType]) -> Self {
-        let (mut known, mut open) = (HashMap::new(), whole.parts());
-        while let Some(part) = open.pop() {
-            known.insert(std::ptr::from_ref(part), None);
-            open.extend(part.parts());
+    fn of(root: &'a Expression, slots: &'a [SqlType]) -> Self {
+        let mut cache = HashMap::new();
+        let mut pending = root.parts();
+        while let Some(part) = pending.pop() {
+            cache.insert(std::ptr::from_ref(part), None);
+            pending.extend(part.parts());
         }
-        Self { slots, variables: Vec::new(), known }
+        Self { slots, variables: Vec::new(), cache }
     }
 
     fn compile(&mut self, expression: &Expression) -> Result<Compiled> {
         let part = std::ptr::from_ref(expression);
-        if let Some(Some((variables, compiled))) = self.known.get(&part)
+        if let Some(Some((variables, compiled))) = self.cache.get(&part)
             && *variables == self.variables
         {
             return Ok(compiled.clone());
         }
+
         let mut compiled = self.compile_anew(expression)?;
         if builds_value(expression) {
             compiled.kind.iter().try_for_each(crate::plan_size::check_type)?;
             compiled = compiled.charged();
         }
-        // Each operator can scan a large column.
-        if self.known.len() > UNTIMED_PARTS_MAX && compiled.operand.is_none() {
+        // Even an operator that builds nothing can scan a large column, so many of them together can be slow.
+        if self.cache.len() > UNTIMED_PARTS_MAX && compiled.operand.is_none() {
             compiled = compiled.timed();
         }
-        if let Some(known) = self.known.get_mut(&part) {
-            *known = Some((self.variables.clone(), compiled.clone()));
+
+        if let Some(entry) = self.cache.get_mut(&part) {
+            *entry = Some((self.variables.clone(), compiled.clone()));
         }
         Ok(compiled)
     }
@@ -297,43 +305,10 @@ impl<'a> Compiler<'a> {
             Expression::Version1(operator) => self.version_1(operator)?,
             Expression::Concat(left, right) => self.concat(left, right)?,
             Expression::Compare(how, left, right) => self.comparison(*how, left, right)?,
-            Expression::And(left, right) => {
-                let (left, right) = (self.condition(left)?, self.condition(right)?);
-                Compiled::new(SqlType::Boolean, move |env| match left(env)? {
-                    Value::Boolean(false) => Ok(Value::Boolean(false)),
-                    left => match right(env)? {
-                        Value::Boolean(true) => Ok(left),
-                        right => Ok(right),
-                    },
-                })
-            }
-            Expression::Or(left, right) => {
-                let (left, right) = (self.condition(left)?, self.condition(right)?);
-                Compiled::new(SqlType::Boolean, move |env| match left(env)? {
-                    Value::Boolean(true) => Ok(Value::Boolean(true)),
-                    left => match right(env)? {
-                        Value::Boolean(false) => Ok(left),
-                        right => Ok(right),
-                    },
-                })
-            }
-            Expression::Not(value) => {
-                let value = self.condition(value)?;
-                Compiled::new(SqlType::Boolean, move |env| match value(env)? {
-                    Value::Boolean(truth) => Ok(Value::Boolean(!truth)),
-                    _ => Ok(Value::Null),
-                })
-            }
-            Expression::IsNull(value) => {
-                let value = self.compile(value)?.run;
-                Compiled::new(SqlType::Boolean, move |env| {
-                    let value = value(env).unwrap_or_else(|error| {
-                        problem(error.into());
-                        Value::Null
-                    });
-                    Ok(Value::Boolean(value.is_null()))
-                })
-            }
+            Expression::And(left, right) => self.and(left, right)?,
+            Expression::Or(left, right) => self.or(left, right)?,
+            Expression::Not(value) => self.not(value)?,
+            Expression::IsNull(value) => self.null_test(value)?,
             Expression::Between(value, low, high) => self.between(value, low, high)?,
             Expression::In(value, list) => self.is_in(value, list)?,
             Expression::Like { value, pattern, escape } => self.like(value, pattern, *escape)?,
@@ -341,15 +316,7 @@ impl<'a> Compiler<'a> {
                 self.case(operand.as_deref(), whens, otherwise.as_deref())?
             }
             Expression::Cast(value, kind) => self.cast(value, kind, Overflow::Fails)?,
-            Expression::AtTimeZone(value, zone) => {
-                let (value, zone) = (self.compile_as(value, &SqlType::Timestamp)?, self.compile(zone)?);
-                Compiled::new(SqlType::Timestamp, move |env| match ((value.run)(env)?, (zone.run)(env)?) {
-                    (Value::Timestamp(moment), Value::String(zone)) => {
-                        Ok(Value::Timestamp(Zone::parse(&zone)?.to_local(moment)))
-                    }
-                    _ => Ok(Value::Null),
-                })
-            }
+            Expression::AtTimeZone(value, zone) => self.at_time_zone(value, zone)?,
             Expression::Call { name, arguments, at } => {
                 self.call(name, arguments).map_err(|error| error.at(at.0))?
             }
@@ -374,6 +341,61 @@ impl<'a> Compiler<'a> {
         })
     }
 
+    /// Compiles AND with three-valued logic. The right operand is not evaluated if the left one is false.
+    fn and(&mut self, left: &Expression, right: &Expression) -> Result<Compiled> {
+        let (left, right) = (self.condition(left)?, self.condition(right)?);
+        Ok(Compiled::new(SqlType::Boolean, move |env| match left(env)? {
+            Value::Boolean(false) => Ok(Value::Boolean(false)),
+            left => match right(env)? {
+                Value::Boolean(true) => Ok(left),
+                right => Ok(right),
+            },
+        }))
+    }
+
+    /// Compiles OR with three-valued logic. The right operand is not evaluated if the left one is true.
+    fn or(&mut self, left: &Expression, right: &Expression) -> Result<Compiled> {
+        let (left, right) = (self.condition(left)?, self.condition(right)?);
+        Ok(Compiled::new(SqlType::Boolean, move |env| match left(env)? {
+            Value::Boolean(true) => Ok(Value::Boolean(true)),
+            left => match right(env)? {
+                Value::Boolean(false) => Ok(left),
+                right => Ok(right),
+            },
+        }))
+    }
+
+    fn not(&mut self, value: &Expression) -> Result<Compiled> {
+        let value = self.condition(value)?;
+        Ok(Compiled::new(SqlType::Boolean, move |env| match value(env)? {
+            Value::Boolean(truth) => Ok(Value::Boolean(!truth)),
+            _ => Ok(Value::Null),
+        }))
+    }
+
+    /// Compiles IS NULL. An operand that fails counts as null, and its error is recorded.
+    fn null_test(&mut self, value: &Expression) -> Result<Compiled> {
+        let value = self.compile(value)?.run;
+        Ok(Compiled::new(SqlType::Boolean, move |env| {
+            let value = value(env).unwrap_or_else(|error| {
+                problem(error.into());
+                Value::Null
+            });
+            Ok(Value::Boolean(value.is_null()))
+        }))
+    }
+
+    fn at_time_zone(&mut self, value: &Expression, zone: &Expression) -> Result<Compiled> {
+        let (value, zone) = (self.compile_as(value, &SqlType::Timestamp)?, self.compile(zone)?);
+        Ok(Compiled::new(SqlType::Timestamp, move |env| match ((value.run)(env)?, (zone.run)(env)?) {
+            (Value::Timestamp(moment), Value::String(zone)) => {
+                Ok(Value::Timestamp(Zone::parse(&zone)?.to_local(moment)))
+            }
+            _ => Ok(Value::Null),
+        }))
+    }
+
+    /// Compiles an operator by the rules of plan version 1: integers wrap around, and a comparison with null is false.
     fn version_1(&mut self, operator: &Expression) -> Result<Compiled> {
         match operator {
             Expression::Arithmetic(how, left, right) => self.arithmetic(*how, left, right, Overflow::Wraps),
@@ -399,11 +421,11 @@ impl<'a> Compiler<'a> {
     }
 
     fn field(&mut self, value: &Expression, field: &str) -> Result<Compiled> {
-        let value_of = self.compile(value)?;
-        let Some(SqlType::Struct(fields)) = &value_of.kind else {
+        let structure = self.compile(value)?;
+        let Some(SqlType::Struct(fields)) = &structure.kind else {
             return Err(Error::statement(format!(
                 "Expected STRUCT type, got: {} in {value}->{field}",
-                shown(value_of.kind.as_ref())
+                shown(structure.kind.as_ref())
             )));
         };
         let Some(place) = fields.iter().position(|known| known.name == field) else {
@@ -411,7 +433,8 @@ impl<'a> Compiler<'a> {
             let near = did_you_mean(field, names);
             return Err(Error::statement(format!("Could not find field '{field}' in '{value}'.{near}")));
         };
-        let run = value_of.run;
+
+        let run = structure.run;
         Ok(Compiled::new(fields[place].kind.clone(), move |env| match run(env)? {
             Value::Struct(values) => Ok(values[place].clone()),
             _ => Ok(Value::Null),
@@ -425,11 +448,14 @@ impl<'a> Compiler<'a> {
                 if let Some(part) = self.split_part(value, index)? {
                     return Ok(part);
                 }
+
                 let (run, index) = (inside.run.clone(), self.compile_as(index, &SqlType::Bigint)?);
                 Ok(Compiled::new((**item).clone(), move |env| {
                     let (Value::Array(items), Some(index)) = (run(env)?, (index.run)(env)?.as_i64()) else {
                         return Ok(Value::Null);
                     };
+
+                    // Positions count from 1, or from the end if they are negative.
                     let place = if index < 0 { items.len() as i64 + index } else { index - 1 };
                     Ok(usize::try_from(place)
                         .ok()
@@ -452,6 +478,7 @@ impl<'a> Compiler<'a> {
     fn cast(&mut self, value: &Expression, kind: &SqlType, overflow: Overflow) -> Result<Compiled> {
         let inside = self.compile(value)?;
         let Some(from) = &inside.kind else { return Ok(Compiled::constant(Some(kind.clone()), Value::Null)) };
+
         let checked = |cast, from: &SqlType, to: &SqlType| {
             let narrows = from.is_number() && cast::widen(from, to).is_none();
             if narrows { arithmetic::in_range(cast, to, overflow) } else { cast }
@@ -459,6 +486,7 @@ impl<'a> Compiler<'a> {
         let Some(cast) = cast::cast_with(from, kind, &checked) else {
             return Err(Error::statement(format!("Cast of {from} to {kind} is not supported")));
         };
+
         let (cast, run) = (bounded(cast, from, kind), inside.run);
         Ok(Compiled::new(kind.clone(), move |env| {
             Ok(cast(&run(env)?).unwrap_or_else(|error| {
@@ -480,6 +508,7 @@ impl<'a> Compiler<'a> {
         let Some(kind) = kind else {
             return Err(Error::statement("a CASE whose results are all NULL has no type"));
         };
+
         let mut branches = Vec::with_capacity(whens.len());
         for (when, then) in whens {
             let when = match operand {
@@ -491,6 +520,7 @@ impl<'a> Compiler<'a> {
             branches.push((when, self.compile_as(then, &kind)?.run));
         }
         let otherwise = otherwise.map(|otherwise| self.compile_as(otherwise, &kind)).transpose()?;
+
         Ok(Compiled::new(kind, move |env| {
             for (when, then) in &branches {
                 if matches!(when(env)?, Value::Boolean(true)) {

@@ -63,7 +63,7 @@ impl Call<'_> {
         }
     }
 
-    /// Whether there is such an argument.
+    /// Whether the call has an argument at this index.
     pub fn has(&self, place: usize) -> bool {
         place < self.arguments.len()
     }
@@ -74,20 +74,24 @@ pub type Evaluate = fn(&Call<'_>) -> Result<Value, EvaluationError>;
 /// How a function treats null arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nulls {
-    /// The result is null.
+    /// A null argument makes the result null, and the function is not called.
     Spread,
-    /// The function handles them itself.
+    /// The function is called with null arguments too.
     Seen,
 }
 
+/// An entry in the registry of scalar functions.
 pub struct Function {
     pub name: &'static str,
+    /// The overloads, in the notation of [`signature`].
     pub signatures: &'static str,
+    /// The description that users see.
     pub about: &'static str,
     pub nulls: Nulls,
     pub evaluate: Evaluate,
 }
 
+/// Defines a function whose result is null if any argument is null.
 const fn f(
     name: &'static str,
     signatures: &'static str,
@@ -120,7 +124,8 @@ pub const CATEGORIES: &[(&str, &[Function])] = &[
     ("URL", urls::FUNCTIONS),
 ];
 
-/// The functions that take lambdas, which the expression compiler implements.
+/// The name, signatures and description of each function that takes lambdas. The expression compiler implements these
+/// functions.
 pub const LAMBDAS: &[(&str, &str, &str)] = &[
     (
         "FILTER",
@@ -174,7 +179,7 @@ pub fn find(name: &str) -> Option<&'static Known> {
     BUILT_IN.get(name).or_else(|| FOR_TESTS.get()?.get(name))
 }
 
-/// A function for arguments of these types.
+/// The overload of a function that was chosen for the types of a call's arguments.
 pub struct Resolved {
     pub function: &'static Function,
     /// The types that the arguments must have.

@@ -1,7 +1,14 @@
 //! The syntax, expressions and functions of ksqlDB's language, and a filter for records without a schema.
 //!
-//! It knows no catalog, topology or server, so tools can split a script or filter records without depending on `sql`.
-//! Only what `sql` re-exports is public API.
+//! This crate knows no catalog, topology or server, so tools can split a script or filter records without depending on
+//! `sql`. Only what `sql` re-exports is public API.
+//!
+//! Read the modules in this order:
+//! 1. [`syntax`] turns text into syntax trees, and [`script`] classifies the statements of a script.
+//! 2. [`expression`] checks the types of an expression and compiles it to a closure.
+//! 3. [`functions`], [`aggregates`] and [`table_functions`] are what an expression can call.
+//! 4. [`budget`] and [`plan_size`] limit what a row and a statement may cost.
+//! 5. `schemaless_filter` applies a WHERE condition to JSON records, for [`Predicate`].
 
 #![expect(missing_docs, reason = "most items are internals of `sql`")]
 

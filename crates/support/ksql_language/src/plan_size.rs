@@ -8,12 +8,13 @@ const COLUMNS_MAX: usize = 10_000;
 const SCHEMA_BYTES_MAX: usize = 4 << 20;
 /// What a type adds to a description, apart from its field names.
 const TYPE_BYTES: usize = 32;
-/// The most fractional digits of a declared type. Every value is padded to its scale.
+/// The most fractional digits of a declared DECIMAL type. The limit exists because every value is padded to the scale
+/// of its type.
 pub(crate) const SCALE_MAX: u32 = 10_000;
-/// The most digits of an operand. A product has the digits of both.
+/// The most digits of an arithmetic operand. The limit exists because a product has the digits of both operands.
 pub(crate) const OPERAND_PRECISION_MAX: u32 = 2 * SCALE_MAX;
 
-/// Adds up the columns of a row.
+/// Adds up the number and the described size of a row's columns, and fails when either exceeds its limit.
 #[derive(Default)]
 pub struct RowWidth {
     columns: usize,

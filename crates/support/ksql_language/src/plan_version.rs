@@ -3,7 +3,8 @@
 //! A persistent query keeps the version that it was created with, because its state was built by those rules. A change that
 //! renames a store or an internal topic needs a new version and a rule here, and must leave the older behavior in place.
 
-/// Has no order, so that the planner asks for a rule instead of comparing versions.
+/// A version of the planning rules. The type has no order, so that the planner asks for a rule by name instead of
+/// comparing versions.
 #[derive(Clone, Copy, Debug)]
 pub struct PlanVersion(pub u32);
 
@@ -66,7 +67,7 @@ rules! {
     orders_updates_by_timestamp since 4;
     /// EARLIEST_BY_OFFSET and LATEST_BY_OFFSET keep the order of rows when sessions merge.
     orders_session_rows since 4;
-    /// A table's keys stay in their partitions when its topic gets more.
+    /// A table's keys stay in their partitions when its topic gets more partitions.
     pins_table_partitions since 4;
     /// A table skips a key with a null that its format cannot write.
     skips_lost_null_keys since 4;

@@ -41,23 +41,27 @@ pub trait Candidate {
 /// `HEADERS['name']`. A nested field is written as `customer.address.city`, or with `->`.
 #[derive(Debug)]
 pub struct Predicate {
-    /// Its slots are indexes of `columns`.
+    /// The condition, in which each slot is an index into `columns`.
     condition: Expression,
     columns: Vec<Column>,
-    /// The zone of times that name none, both in the condition and in records.
+    /// The time zone of times that do not name one, both in the condition and in records.
     zone: Zone,
-    /// Whether any record has had each column.
+    /// For each column, whether any record has had it.
     seen: Vec<bool>,
     /// The condition as it was typed.
     text: String,
-    /// The first values, in which a field that no record has is looked for under similar names.
+    /// The values of the first records. They are searched for similar names when no record has a field of the
+    /// condition.
     examples: Vec<String>,
-    /// The most recently used comes last.
+    /// The condition as compiled for each combination of column types. The most recently used variant comes last.
     variants: Vec<(Vec<Shape>, Result<Compiled>)>,
+    /// The types of the columns in the current record.
     shapes: Vec<Shape>,
+    /// The values of the columns in the current record.
     row: Vec<Value>,
 }
 
+/// A part of a record that the condition reads.
 #[derive(Clone, Debug, PartialEq)]
 enum Column {
     Key(Vec<Step>),
@@ -67,14 +71,15 @@ enum Column {
     Partition,
     Offset,
     Time,
-    /// An earlier column, converted.
+    /// The earlier column with this index, converted for a comparison.
     Converted(usize, readings::Reading),
 }
 
+/// One step of a path into a JSON value.
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
     Field(String),
-    /// From 1, or from the end if negative.
+    /// A position in an array. It counts from 1, or from the end if it is negative.
     Index(i32),
 }
 
@@ -107,11 +112,13 @@ impl Predicate {
         if text.len() > TEXT_MAX {
             return Err(Error::statement(format!("the condition is longer than {TEXT_MAX} bytes")));
         }
+
         let mut text = text.trim_end().trim_end_matches(';').to_owned();
         if text.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("where ")) {
             // Blanks keep the positions in error messages right.
             text.replace_range(..5, "     ");
         }
+
         let mut columns = Vec::new();
         let condition = resolve(&crate::syntax::parser::expression_with_paths(&text)?, &[], &mut columns)?;
         let condition = readings::add(&condition, &mut columns, &zone)?;
@@ -139,13 +146,14 @@ impl Predicate {
                 }
             }
         }
+
         let is_operator =
             |word| ["=", "==", "<>", "!=", "<", "<=", ">", ">=", "LIKE", "ILIKE"].contains(&word);
         Self::parse(text)
             .map_or_else(|_| text.split_whitespace().any(is_operator), |parsed| has_test(&parsed.condition))
     }
 
-    /// A column as the user has written it.
+    /// Returns the name of a column as a user would write it, for error messages.
     fn name(&self, slot: usize) -> String {
         let step = |step: &Step| match step {
             Step::Field(name) => format!("->{name}"),
@@ -180,7 +188,7 @@ impl Predicate {
         self.columns.iter().any(|column| matches!(column, Column::Value(_)))
     }
 
-    /// Returns the part of a value that is the first of the condition's fields that it has.
+    /// Returns the JSON text of the first field of the condition that `value` has.
     #[doc(hidden)]
     pub fn first_field_in<'a>(&self, value: &'a str) -> Option<&'a str> {
         self.columns.iter().find_map(|column| match column {
@@ -197,29 +205,57 @@ impl Predicate {
         self.evaluate(record)
     }
 
-    /// Not generic, so that it is compiled with this crate's optimization level.
+    /// Implements [`Self::matches`]. This function is not generic, so that it is compiled with this crate's
+    /// optimization level.
     #[inline(never)]
     fn evaluate(&mut self, record: &dyn Candidate) -> Result<bool, EvaluationError> {
         self.keep_example(record);
+        self.read_columns(record)?;
+        self.select_variant();
+
+        let holds = match &self.variants[self.variants.len() - 1].1 {
+            Ok(compiled) => compiled.holds(&self.row),
+            // A function cannot choose an overload for a null of unknown type; its result would be null.
+            Err(error)
+                if !error.message.starts_with("Cannot compare")
+                    && self.shapes.iter().any(|shape| shape.0 == Scalar::Null) =>
+            {
+                false
+            }
+            Err(error) => return Err(EvaluationError::new(&error.message)),
+        };
+
+        // The evaluation errors are always drained, but they matter only if the record does not match.
+        match problems().pop() {
+            Some(problem) if !holds => Err(problem.into()),
+            _ => Ok(holds),
+        }
+    }
+
+    /// Fills `row` and `shapes` with the values and types of the record's columns.
+    fn read_columns(&mut self, record: &dyn Candidate) -> Result<(), EvaluationError> {
         let (mut key_members, mut value_members) = (None, None);
         self.shapes.clear();
         self.row.clear();
+
         let (partition, offset, time) = record.position();
         let text = |text: Option<&str>| ((Scalar::String, false), text.map_or(Value::Null, Value::text));
-        // A string in a registry format is shown in quotes.
-        let whole = |own: Option<&str>| {
-            own.filter(|own| own.starts_with('"'))
-                .and_then(|own| typed(own).ok())
-                .unwrap_or_else(|| text(own))
+        // A key or value that is a string in a Schema Registry format was decoded with quotes, which are removed here.
+        let whole_text = |record_text: Option<&str>| {
+            record_text
+                .filter(|record_text| record_text.starts_with('"'))
+                .and_then(|record_text| typed(record_text).ok())
+                .unwrap_or_else(|| text(record_text))
         };
         let number = |number| ((Scalar::Bigint, false), Value::Bigint(number));
+
         for (column, seen) in self.columns.iter().zip(&mut self.seen) {
             let mut field = |found: Option<&str>| {
                 *seen |= found.is_some();
                 typed(found.unwrap_or("null"))
             };
             let (shape, value) = match column {
-                Column::Key(path) if path.is_empty() => whole(record.key()),
+                Column::Key(path) if path.is_empty() => whole_text(record.key()),
                 Column::Key(path) => field(find_in_root(record.key(), &mut key_members, path))?,
                 Column::Value(path) => match record.value() {
                     Some(value) if !value.trim_start().starts_with('{') => {
@@ -229,7 +265,7 @@ impl Predicate {
                     }
                     value => field(find_in_root(value, &mut value_members, path))?,
                 },
-                Column::ValueText => whole(record.value()),
+                Column::ValueText => whole_text(record.value()),
                 Column::Header(name) => text(record.header(name).as_deref()),
                 Column::Partition => number(partition.into()),
                 Column::Offset => number(offset),
@@ -241,6 +277,11 @@ impl Predicate {
             self.shapes.push(shape);
             self.row.push(value);
         }
+        Ok(())
+    }
+
+    /// Makes the variant for the current `shapes` the last of `variants`, and compiles it if it is new.
+    fn select_variant(&mut self) {
         match self.variants.iter().rposition(|(shapes, _)| *shapes == self.shapes) {
             Some(index) => {
                 let last = self.variants.len() - 1;
@@ -255,34 +296,25 @@ impl Predicate {
                 self.variants.push((self.shapes.clone(), self.compile()));
             }
         }
-        let holds = match &self.variants[self.variants.len() - 1].1 {
-            Ok(compiled) => compiled.holds(&self.row),
-            // A function cannot choose an overload for a null of unknown type; its result would be null.
-            Err(error)
-                if !error.message.starts_with("Cannot compare")
-                    && self.shapes.iter().any(|shape| shape.0 == Scalar::Null) =>
-            {
-                false
-            }
-            Err(error) => return Err(EvaluationError::new(&error.message)),
-        };
-        problems().pop().filter(|_| !holds).map_or(Ok(holds), |problem| Err(problem.into()))
     }
 
+    /// Compiles the condition for the current `shapes`. A column that is null becomes an untyped NULL.
     fn compile(&self) -> Result<Compiled> {
         let condition = self.condition.rewrite::<Error>(&mut |part| {
             Ok(matches!(part, Expression::Slot(slot) if self.shapes[*slot] == (Scalar::Null, false))
                 .then_some(Expression::Null))
         })?;
-        let compiled = compile(&condition, &self.shapes.iter().copied().map(kind).collect::<Vec<_>>())
-            .map_err(|error| {
-                let slots = (0..self.columns.len()).rev();
-                Error::statement(
-                    slots.fold(error.message, |text, slot| {
-                        text.replace(&format!("${slot}"), &self.name(slot))
-                    }),
-                )
-            })?;
+
+        let kinds: Vec<SqlType> = self.shapes.iter().copied().map(kind).collect();
+        let compiled = compile(&condition, &kinds).map_err(|error| {
+            // The message shows slots as `$0`, `$1` and so on. The highest is replaced first, because `$1` is a prefix of `$10`.
+            let mut message = error.message;
+            for slot in (0..self.columns.len()).rev() {
+                message = message.replace(&format!("${slot}"), &self.name(slot));
+            }
+            Error::statement(message)
+        })?;
+
         match &compiled.kind {
             None | Some(SqlType::Boolean) => Ok(compiled),
             Some(kind) => Err(Error::statement(format!("the filter is of type {kind}, not a condition"))),
@@ -309,6 +341,8 @@ fn resolve(expression: &Expression, variables: &[String], columns: &mut Vec<Colu
     })
 }
 
+/// Returns the column that an expression names, if the expression is a path with constant steps and not a lambda
+/// variable.
 fn column(expression: &Expression, variables: &[String]) -> Option<Column> {
     let (inner, step) = match expression {
         Expression::Column { source: None, name, .. } if variables.contains(name) => return None,
@@ -322,6 +356,7 @@ fn column(expression: &Expression, variables: &[String]) -> Option<Column> {
         },
         _ => return None,
     };
+
     match (inner, step) {
         (Column::Value(path), Step::Field(name))
             if path == [Step::Field("HEADERS".to_owned())]
@@ -336,6 +371,7 @@ fn column(expression: &Expression, variables: &[String]) -> Option<Column> {
     }
 }
 
+/// Returns the pseudocolumn with this name, or else the top-level field of the value.
 fn root(name: &str) -> Column {
     match name {
         "ROWKEY" => Column::Key(Vec::new()),
@@ -360,28 +396,33 @@ fn find_in_root<'a>(
     find_in_members(parsed.get_or_insert_with(|| members(json).unwrap_or_default()), path)
 }
 
-/// `log.level` is the field `level` of the object `log`, or else a field that has the dot in its name.
-fn find_in_members<'a>(all: &Members<'a>, path: &[Step]) -> Option<&'a str> {
+/// Returns the JSON text at a path in an object. `log.level` is the field `level` of the object `log`, or else a field
+/// that has the dot in its name.
+fn find_in_members<'a>(fields: &Members<'a>, path: &[Step]) -> Option<&'a str> {
     let [Step::Field(name), rest @ ..] = path else { return None };
-    let nested = member(all, name).and_then(|value| find(value, rest));
+    let nested = member(fields, name).and_then(|value| find(value, rest));
     if nested.is_some() || rest.is_empty() {
         return nested;
     }
-    all.iter().filter(|(own, _)| own.contains('.')).find_map(|(own, value)| {
+
+    fields.iter().filter(|(member_name, _)| member_name.contains('.')).find_map(|(member_name, value)| {
         let mut steps = path.iter();
         let is_step = |part| matches!(steps.next(), Some(Step::Field(name)) if is_same_name(part, name));
-        own.split('.').all(is_step).then(|| find(value.get(), steps.as_slice()))?
+        member_name.split('.').all(is_step).then(|| find(value.get(), steps.as_slice()))?
     })
 }
 
-fn is_same_name(own: &str, wanted: &str) -> bool {
-    own.eq_ignore_ascii_case(wanted) || !own.is_ascii() && own.to_uppercase() == wanted
+fn is_same_name(member_name: &str, wanted: &str) -> bool {
+    member_name.eq_ignore_ascii_case(wanted)
+        || !member_name.is_ascii() && member_name.to_uppercase() == wanted
 }
 
 /// A member with the exact name is preferred to one in another letter case.
-fn member<'a>(all: &Members<'a>, name: &str) -> Option<&'a str> {
-    let exact = all.iter().rfind(|(own, _)| own == name);
-    exact.or_else(|| all.iter().rfind(|(own, _)| is_same_name(own, name))).map(|(_, value)| value.get())
+fn member<'a>(fields: &Members<'a>, name: &str) -> Option<&'a str> {
+    let exact = fields.iter().rfind(|(member_name, _)| member_name == name);
+    exact
+        .or_else(|| fields.iter().rfind(|(member_name, _)| is_same_name(member_name, name)))
+        .map(|(_, value)| value.get())
 }
 
 /// Returns the JSON text at a path.
@@ -398,6 +439,7 @@ fn find<'a>(json: &'a str, path: &[Step]) -> Option<&'a str> {
     }
 }
 
+/// Infers the type of a JSON value from its text.
 fn scalar(json: &str) -> Scalar {
     match json.as_bytes().first() {
         Some(b'n') => Scalar::Null,
@@ -414,12 +456,13 @@ fn scalar(json: &str) -> Scalar {
     }
 }
 
+/// Parses a JSON value and infers its type. The items of an array get a common type.
 fn typed(json: &str) -> Result<(Shape, Value), EvaluationError> {
     let shape = if json.starts_with('[') {
         let items: Vec<&RawValue> = serde_json::from_str(json).map_err(|error| error.to_string())?;
         let common = items.iter().map(|item| scalar(item.get())).fold(Scalar::Null, |common, item| {
             match (common, item) {
-                (one, Scalar::Null) | (Scalar::Null, one) => one,
+                (other, Scalar::Null) | (Scalar::Null, other) => other,
                 (Scalar::Bigint, Scalar::Double) | (Scalar::Double, Scalar::Bigint) => Scalar::Double,
                 _ if common == item => common,
                 (Scalar::Decimal, Scalar::Bigint | Scalar::Double)

@@ -9,7 +9,7 @@ use crate::syntax::statement::Statement;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Dialect {
-    /// ksqlDB's.
+    /// The dialect of ksqlDB.
     #[default]
     Ksql,
     /// Standard SQL, as PostgreSQL writes it.
@@ -32,21 +32,22 @@ impl std::str::FromStr for Dialect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Effect {
-    /// It returns rows.
+    /// The statement returns rows.
     Query,
-    /// It returns rows, and is in standard SQL.
+    /// The statement returns rows, and is in standard SQL.
     StandardQuery,
-    /// It returns a description and changes nothing.
+    /// The statement returns a description and changes nothing.
     Describe,
-    /// It sets a property of the session, or removes it if there is no value.
+    /// The statement sets a property of the session, or removes the property if there is no value.
     Set(String, Option<String>),
-    /// It creates or changes something.
+    /// The statement creates or changes something.
     Change,
-    /// It drops or terminates something.
+    /// The statement drops or terminates something.
     Destroy,
-    /// It creates or changes a view, a schema or a table of standard SQL, and returns its status as a row.
+    /// The statement creates or changes a view, a schema or a table of standard SQL, and returns its status as a row.
     StandardChange,
-    /// It drops one of those or deletes rows, and returns its status as a row.
+    /// The statement drops a view, a schema or a table of standard SQL, or deletes rows. It returns its status as a
+    /// row.
     StandardDestroy,
 }
 
@@ -78,8 +79,9 @@ pub fn split(script: &str) -> Result<Vec<(String, Effect)>> {
     Ok(statements(script)?.into_iter().map(classify).collect())
 }
 
-/// Like [`split`], with an engine for each statement. Those about views are always in standard SQL, and queries are in `dialect`.
-/// Without one, a query is an [`Effect::Query`] even if ksqlDB's dialect cannot parse it: only the server knows the views, so it chooses.
+/// Like [`split`], but also chooses the dialect of each statement. Statements about views are always in standard SQL,
+/// and queries are in `dialect`. If `dialect` is `None`, a query is an [`Effect::Query`] even if ksqlDB's dialect
+/// cannot parse it: only the server knows the views, so the server chooses.
 ///
 /// # Errors
 /// A syntax error in a statement that cannot be in standard SQL.
@@ -95,6 +97,7 @@ pub fn split_in(dialect: Option<Dialect>, script: &str) -> Result<Vec<(String, E
         };
         return Ok(all.into_iter().map(effect).collect());
     }
+
     let mut all = Vec::new();
     for piece in standard::split(script) {
         let text = format!("{};", &script[piece.clone()]);
@@ -134,7 +137,7 @@ fn is_about_standard_table(sql: &str) -> bool {
     standard::is_table_statement(sql) && split(sql).is_err() && !has_ksql_clause(sql)
 }
 
-/// Whether a query has something that only ksqlDB's dialect has, so that its error is the one to show.
+/// Whether a query has syntax that only ksqlDB's dialect has, so that the user should see the error of that dialect.
 fn has_ksql_clause(sql: &str) -> bool {
     let words = Vec::from_iter(standard::tokens(sql).map(|token| sql[token].to_lowercase()));
     let is_clause = |pair: &[String]| {
@@ -156,8 +159,9 @@ mod tests {
     fn each_statement_finds_its_engine() {
         use Effect::{Change, Describe, Query, StandardChange, StandardDestroy, StandardQuery};
         let check = |dialect, script: &str, expect: Option<&[Effect]>| {
-            let effects =
-                split_in(dialect, script).ok().map(|all| Vec::from_iter(all.into_iter().map(|one| one.1)));
+            let effects = split_in(dialect, script)
+                .ok()
+                .map(|all| Vec::from_iter(all.into_iter().map(|statement| statement.1)));
             assert_eq!(effects.as_deref(), expect, "{script}");
         };
         let mixed = "CREATE STREAM s (a INT) WITH (KAFKA_TOPIC='s'); CREATE MATERIALIZED VIEW v AS SELECT a::text FROM s; \

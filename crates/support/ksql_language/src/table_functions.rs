@@ -30,7 +30,7 @@ fn find(name: &str) -> Option<&'static Definition> {
     BUILT_IN.iter().chain(for_tests).find(|(known, ..)| *known == name)
 }
 
-/// The name, signatures and description of each.
+/// Returns the name, signatures and description of each table function.
 pub fn table_functions() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     let about =
         ["One row for each way to replace items of an array by null.", "One row for each item of an array."];
@@ -47,7 +47,7 @@ pub fn table_function(name: &str, arguments: &[Option<SqlType>]) -> Result<(Tabl
     Ok((*function, resolve(&name.to_lowercase(), &parse(signatures), arguments)?.1))
 }
 
-/// More columns would be more than a million rows.
+/// The most items that CUBE_EXPLODE accepts. More would give over a million rows.
 const COLUMNS_MAX: usize = 20;
 
 /// Returns all combinations of each element and null. A null element has only one variant.
@@ -59,18 +59,21 @@ fn cube(value: &Value) -> Result<Vec<Value>, EvaluationError> {
             items.len()
         )));
     }
-    let known: Vec<usize> = (0..items.len()).filter(|place| !items[*place].is_null()).collect();
-    crate::budget::charge((1 << known.len()) * size_of_val(&items[..]))?;
+
+    let non_null: Vec<usize> = (0..items.len()).filter(|place| !items[*place].is_null()).collect();
+    crate::budget::charge((1 << non_null.len()) * size_of_val(&items[..]))?;
+
+    // Each bit of `choice` says whether one of the non-null items is kept.
     let row = |choice: usize| {
         let mut row = vec![Value::Null; items.len()];
-        for (bit, place) in known.iter().rev().enumerate() {
+        for (bit, place) in non_null.iter().rev().enumerate() {
             if choice >> bit & 1 == 1 {
                 row[*place] = items[*place].clone();
             }
         }
         Value::Array(row.into())
     };
-    Ok((0..1 << known.len()).map(row).collect())
+    Ok((0..1 << non_null.len()).map(row).collect())
 }
 
 #[cfg(test)]

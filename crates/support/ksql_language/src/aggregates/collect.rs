@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::{Aggregate, Definition, Made};
 use crate::data::value::Value;
 
-const fn nested(
+/// Defines an aggregate of one column.
+const fn definition(
     name: &'static str,
     signatures: &'static str,
     about: &'static str,
@@ -16,27 +17,27 @@ const fn nested(
 }
 
 pub(super) const ALL: &[Definition] = &[
-    nested("ATTR", "(T) -> T", "The value that all rows have; null where they differ.", true, |_| {
+    definition("ATTR", "(T) -> T", "The value that all rows have; null where they differ.", true, |_| {
         Box::new(Attribute)
     }),
-    nested(
+    definition(
         "COLLECT_LIST",
         "(T) -> ARRAY<T>",
         "All values, up to `ksql.functions.collect_list.limit` (1,000).",
         true,
         |made| Box::new(List { distinct: false, limit: made.limit }),
     ),
-    nested(
+    definition(
         "COLLECT_SET",
         "(T) -> ARRAY<T>",
         "The distinct values, up to `ksql.functions.collect_set.limit` (1,000).",
         false,
         |made| Box::new(List { distinct: true, limit: made.limit }),
     ),
-    nested("COUNT_DISTINCT", "(T) -> BIGINT", "The number of distinct values.", false, |_| {
+    definition("COUNT_DISTINCT", "(T) -> BIGINT", "The number of distinct values.", false, |_| {
         Box::new(Distinct)
     }),
-    nested(
+    definition(
         "HISTOGRAM",
         "(STRING) -> MAP<STRING, BIGINT>",
         "How often each value occurs, for up to `ksql.functions.histogram.limit` values (1,000).",
@@ -58,6 +59,7 @@ fn report_limit(function: &str, limit: usize) {
     ));
 }
 
+/// COLLECT_LIST and COLLECT_SET. The state is the array of values, in the order of their arrival.
 struct List {
     distinct: bool,
     limit: usize,
@@ -69,15 +71,15 @@ impl Aggregate for List {
     }
 
     fn add(&self, state: Value, arguments: &[Value]) -> Value {
-        let known = state.as_array().map_or(&[][..], |all| all);
-        if self.distinct && known.contains(&arguments[0]) {
+        let collected = state.as_array().map_or(&[][..], |all| all);
+        if self.distinct && collected.contains(&arguments[0]) {
             return state;
         }
-        if known.len() >= self.limit {
+        if collected.len() >= self.limit {
             report_limit(if self.distinct { "collect_set" } else { "collect_list" }, self.limit);
             return state;
         }
-        Value::Array(known.iter().chain(&arguments[..1]).cloned().collect())
+        Value::Array(collected.iter().chain(&arguments[..1]).cloned().collect())
     }
 
     fn undo(&self, state: Value, arguments: &[Value]) -> Value {
@@ -94,8 +96,9 @@ impl Aggregate for List {
     }
 }
 
-/// Adjusts a value's count in a histogram.
-fn counted(state: Value, value: &Value, by: i64, limit: usize) -> Value {
+/// Adds `by` to the count of `value` in a map of counts. An entry is removed when its count reaches zero, and none is
+/// added beyond `limit` entries.
+fn adjust_count(state: Value, value: &Value, by: i64, limit: usize) -> Value {
     let mut entries = match state {
         Value::Map(entries) => entries.to_vec(),
         _ => Vec::new(),
@@ -115,13 +118,14 @@ fn counted(state: Value, value: &Value, by: i64, limit: usize) -> Value {
     Value::Map(entries.into())
 }
 
-fn merged(earlier: Value, later: &Value, limit: usize) -> Value {
+fn merge_counts(earlier: Value, later: &Value, limit: usize) -> Value {
     let entries: Arc<[(Value, Value)]> = later.as_map().cloned().unwrap_or_else(|| [].into());
     entries
         .iter()
-        .fold(earlier, |state, (value, count)| counted(state, value, count.as_i64().unwrap_or(0), limit))
+        .fold(earlier, |state, (value, count)| adjust_count(state, value, count.as_i64().unwrap_or(0), limit))
 }
 
+/// HISTOGRAM, with the maximum number of entries. The state maps each value to its count.
 struct Histogram(usize);
 
 impl Aggregate for Histogram {
@@ -130,18 +134,19 @@ impl Aggregate for Histogram {
     }
 
     fn add(&self, state: Value, arguments: &[Value]) -> Value {
-        if arguments[0].is_null() { state } else { counted(state, &arguments[0], 1, self.0) }
+        if arguments[0].is_null() { state } else { adjust_count(state, &arguments[0], 1, self.0) }
     }
 
     fn undo(&self, state: Value, arguments: &[Value]) -> Value {
-        if arguments[0].is_null() { state } else { counted(state, &arguments[0], -1, self.0) }
+        if arguments[0].is_null() { state } else { adjust_count(state, &arguments[0], -1, self.0) }
     }
 
     fn merge(&self, earlier: Value, later: Value) -> Value {
-        merged(earlier, &later, self.0)
+        merge_counts(earlier, &later, self.0)
     }
 }
 
+/// ATTR. The state maps each value to its count, so that rows can be retracted.
 struct Attribute;
 
 impl Aggregate for Attribute {
@@ -150,15 +155,15 @@ impl Aggregate for Attribute {
     }
 
     fn add(&self, state: Value, arguments: &[Value]) -> Value {
-        counted(state, &arguments[0], 1, usize::MAX)
+        adjust_count(state, &arguments[0], 1, usize::MAX)
     }
 
     fn undo(&self, state: Value, arguments: &[Value]) -> Value {
-        counted(state, &arguments[0], -1, usize::MAX)
+        adjust_count(state, &arguments[0], -1, usize::MAX)
     }
 
     fn merge(&self, earlier: Value, later: Value) -> Value {
-        merged(earlier, &later, usize::MAX)
+        merge_counts(earlier, &later, usize::MAX)
     }
 
     fn result(&self, state: &Value) -> Value {
@@ -169,7 +174,7 @@ impl Aggregate for Attribute {
     }
 }
 
-/// The values themselves, sorted: exact, at the price of memory.
+/// COUNT_DISTINCT. The state is the sorted array of the values, so the count is exact, at the price of memory.
 struct Distinct;
 
 impl Aggregate for Distinct {
@@ -178,10 +183,10 @@ impl Aggregate for Distinct {
     }
 
     fn add(&self, state: Value, arguments: &[Value]) -> Value {
-        let known = state.as_array().map_or(&[][..], |items| items);
-        match known.binary_search(&arguments[0]) {
+        let sorted = state.as_array().map_or(&[][..], |items| items);
+        match sorted.binary_search(&arguments[0]) {
             Err(place) if !arguments[0].is_null() => {
-                let (before, after) = known.split_at(place);
+                let (before, after) = sorted.split_at(place);
                 Value::Array(before.iter().chain(&arguments[..1]).chain(after).cloned().collect())
             }
             _ => state,
@@ -193,7 +198,7 @@ impl Aggregate for Distinct {
     }
 
     fn result(&self, state: &Value) -> Value {
-        // A pull query keeps the values elsewhere, and only their count here.
+        // A pull query keeps the values elsewhere, and passes their count as the state.
         state.as_array().map_or_else(|| state.clone(), |items| Value::Bigint(items.len() as i64))
     }
 }

@@ -25,10 +25,11 @@ pub(super) const ALL: &[Definition] = &[
     }),
 ];
 
-/// The state is an array of at most `count` values.
+/// EARLIEST_BY_OFFSET or LATEST_BY_OFFSET. The state is an array of at most `count` values, oldest first.
 struct ByOffset {
     latest: bool,
     count: usize,
+    /// Whether the call has no count, so that the result is a value instead of an array.
     is_single: bool,
     ignores_nulls: bool,
 }
@@ -82,7 +83,8 @@ impl Aggregate for ByOffset {
     }
 }
 
-/// The records of two sessions can alternate in the topic, so each value of the state is `sequence number | value`.
+/// [`ByOffset`] for session windows. The records of two sessions can alternate in the topic, so each item of the state
+/// is a struct `sequence number | value`, and a merge sorts the items by that number.
 struct InSessions(ByOffset);
 
 fn items(state: &Value) -> &[Value] {

@@ -1,5 +1,6 @@
-//! Statistics of doubles from sums without rounding. A rounded sum keeps the error of a large value after that is retracted, and a
-//! difference of rounded squares can be all error.
+//! Statistics of doubles, computed from sums that are never rounded. A rounded sum would keep the rounding error of a
+//! large value after the value is retracted, and the difference of two rounded squares can consist of nothing but
+//! error.
 //!
 //! ```text
 //! state   rows | +∞ | −∞ | NaN | Σx | Σx² | Σy | Σy² | Σxy      as far as the statistic needs them
@@ -11,6 +12,7 @@ use num_bigint::{BigInt, Sign};
 use super::Aggregate;
 use crate::data::value::Value;
 
+/// The exact value `mantissa × 2^exponent`. The mantissa is odd, unless the value is zero.
 #[derive(Clone, Default)]
 struct Number {
     mantissa: BigInt,
@@ -25,12 +27,16 @@ impl Number {
         }
     }
 
-    /// Of a finite double.
+    /// Converts a finite double without loss.
     fn of(number: f64) -> Self {
-        let (exponent, fraction) =
-            ((number.to_bits() >> 52 & 0x7ff) as i32, (number.to_bits() & ((1 << 52) - 1)) as i64);
-        let mantissa = fraction | i64::from(exponent > 0) << 52;
-        Self::new((if number < 0.0 { -mantissa } else { mantissa }).into(), exponent.max(1) - 1075)
+        let bits = number.to_bits();
+        let exponent = (bits >> 52 & 0x7ff) as i32;
+        let fraction = (bits & ((1 << 52) - 1)) as i64;
+
+        // In IEEE 754, a normal number has an implicit leading 1. A subnormal one has the stored exponent 0, which counts as 1.
+        let magnitude = fraction | i64::from(exponent > 0) << 52;
+        let mantissa = if number < 0.0 { -magnitude } else { magnitude };
+        Self::new(mantissa.into(), exponent.max(1) - 1075)
     }
 
     fn read(value: &Value) -> Self {
@@ -61,22 +67,27 @@ impl Number {
     /// Returns the mantissa, rounded to a double of at most 2^64, and an even exponent.
     fn rounded(&self) -> (f64, i32) {
         let shift = self.mantissa.bits().saturating_sub(63);
-        // The mantissa is odd, so a shift drops a bit that must break a tie.
+        // The mantissa is odd, so any shift drops a set bit. Setting the lowest bit keeps the result from being
+        // rounded as a tie.
         let top =
             u64::try_from(self.mantissa.magnitude() >> shift).expect("it has 63 bits") | u64::from(shift > 0);
-        let (sign, exponent) =
-            (if self.mantissa.sign() == Sign::Minus { -1.0 } else { 1.0 }, self.exponent + shift as i32);
+
+        // An even exponent can be halved for a square root. An odd one gives a factor of 2 to the mantissa.
+        let sign = if self.mantissa.sign() == Sign::Minus { -1.0 } else { 1.0 };
+        let exponent = self.exponent + shift as i32;
         (sign * top as f64 * f64::from(1 + (exponent & 1)), exponent & !1)
     }
 }
 
-/// Multiplies by a power of two, which may itself be out of range.
+/// Returns `number × 2^exponent`. The power is applied in three parts, because it may itself be out of the range of a
+/// double.
 fn scaled(number: f64, exponent: i32) -> f64 {
     [exponent / 3, exponent / 3, exponent - exponent / 3 * 2]
         .into_iter()
         .fold(number, |number, part| number * 2_f64.powi(part))
 }
 
+/// A statistic that is computed from exact sums.
 #[derive(Clone, Copy)]
 pub enum Exact {
     Sum,
@@ -85,12 +96,14 @@ pub enum Exact {
     Correlation,
 }
 
+/// Reads the counts and sums of a state. Fields that the state lacks are zero.
 fn numbers(state: &Value) -> [Number; 9] {
     let fields = if let Value::Struct(fields) = state { &fields[..] } else { &[] };
     std::array::from_fn(|place| fields.get(place).map(Number::read).unwrap_or_default())
 }
 
 impl Exact {
+    /// Adds `terms` times `sign` to the fields of a state that this statistic needs.
     fn combined(self, state: &Value, terms: impl IntoIterator<Item = Number>, sign: i64) -> Value {
         let count = match self {
             Self::Sum | Self::Average => 5,
@@ -107,7 +120,7 @@ impl Exact {
         )
     }
 
-    /// Adds a row `sign` times, which retracts it if that is negative.
+    /// Adds a row `sign` times. A negative `sign` retracts the row.
     pub fn changed(self, state: Value, arguments: &[Value], sign: i64) -> Value {
         if let Value::Array(items) = &arguments[0] {
             return items.chunks(1).fold(state, |state, item| self.changed(state, item, sign));
@@ -116,6 +129,8 @@ impl Exact {
         else {
             return state;
         };
+
+        // Infinities and NaN are counted instead of summed, so that they can be retracted.
         let counts = [true, x == f64::INFINITY, x == f64::NEG_INFINITY, x.is_nan() || !y.is_finite()];
         let counts = counts.map(|counts| Number::new(u8::from(counts).into(), 0));
         let [x, y] =
@@ -129,7 +144,8 @@ impl Exact {
 }
 
 impl Exact {
-    /// The variance of the state of a [`Self::Deviation`]: that of a sample, or else of the population.
+    /// Computes the variance from the state of a [`Self::Deviation`]: of a sample if `is_sample`, otherwise of the
+    /// population.
     pub fn variance(state: &Value, is_sample: bool) -> Option<f64> {
         let [rows, positive, negative, undefined, x, xx, ..] = numbers(state);
         let count = scaled(rows.rounded().0, rows.rounded().1);
@@ -140,6 +156,7 @@ impl Exact {
         if [positive, negative, undefined].iter().any(|count| count.mantissa.sign() != Sign::NoSign) {
             return Some(f64::NAN);
         }
+
         let (squares, exponent) = rows.times(&xx).plus(&x.times(&x), -1).rounded();
         Some(scaled(squares / (count * degrees_of_freedom), exponent))
     }
@@ -165,15 +182,19 @@ impl Aggregate for Exact {
 
     fn result(&self, state: &Value) -> Value {
         let [rows, positive, negative, undefined, x, xx, y, yy, xy] = numbers(state);
+
+        // The sum of the infinities and NaNs among the values, or zero if there are none.
         let special =
             [(positive, f64::INFINITY), (negative, f64::NEG_INFINITY), (undefined, f64::NAN)].into_iter();
         let special: f64 = special
             .filter(|(count, _)| count.mantissa.sign() != Sign::NoSign)
             .map(|(_, number)| number)
             .sum();
+
         let moment =
             |products: &Number, a: &Number, b: &Number| rows.times(products).plus(&a.times(b), -1).rounded();
         let (count, (sum, exponent)) = (scaled(rows.rounded().0, rows.rounded().1), x.rounded());
+
         Value::Double(match self {
             Self::Sum | Self::Average if special != 0.0 => special,
             Self::Sum => scaled(sum, exponent),

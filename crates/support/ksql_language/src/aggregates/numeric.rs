@@ -13,7 +13,8 @@ const NUMBER: &str = "(INT) -> INT; (BIGINT) -> BIGINT; (DECIMAL) -> DECIMAL; (D
 const ORDERED: &str = "(INT) -> INT; (BIGINT) -> BIGINT; (DECIMAL) -> DECIMAL; (DOUBLE) -> DOUBLE; (STRING) -> STRING; \
     (BYTES) -> BYTES; (DATE) -> DATE; (TIME) -> TIME; (TIMESTAMP) -> TIMESTAMP";
 
-const fn plain(
+/// Defines an aggregate of one column.
+const fn definition(
     name: &'static str,
     signatures: &'static str,
     about: &'static str,
@@ -24,39 +25,41 @@ const fn plain(
 }
 
 pub(super) const ALL: &[Definition] = &[
-    plain(
+    definition(
         "COUNT",
         "() -> BIGINT; (T) -> BIGINT",
         "The number of rows, or of non-null values.",
         true,
         |made| Box::new(Count { rows: made.kinds.is_empty() }),
     ),
-    plain("SUM", NUMBER, "The sum.", true, Sum::boxed),
-    plain(
+    definition("SUM", NUMBER, "The sum.", true, Sum::boxed),
+    definition(
         "SUM_LIST",
         "(ARRAY<INT>) -> INT; (ARRAY<BIGINT>) -> BIGINT; (ARRAY<DOUBLE>) -> DOUBLE",
         "The sum of all items of arrays.",
         true,
         Sum::boxed,
     ),
-    plain("MIN", ORDERED, "The least value.", true, |made| Extreme { greatest: false }.for_input(made)),
-    plain("MAX", ORDERED, "The greatest value.", true, |made| Extreme { greatest: true }.for_input(made)),
-    plain("AVG", "(DOUBLE) -> DOUBLE", "The average.", true, |made| {
+    definition("MIN", ORDERED, "The least value.", true, |made| Extreme { greatest: false }.for_input(made)),
+    definition("MAX", ORDERED, "The greatest value.", true, |made| {
+        Extreme { greatest: true }.for_input(made)
+    }),
+    definition("AVG", "(DOUBLE) -> DOUBLE", "The average.", true, |made| {
         Moments::boxed(average, Exact::Average, made)
     }),
-    plain("STDDEV_SAMP", "(DOUBLE) -> DOUBLE", "The standard deviation of a sample.", true, |made| {
+    definition("STDDEV_SAMP", "(DOUBLE) -> DOUBLE", "The standard deviation of a sample.", true, |made| {
         Moments::boxed(
             if made.plan_version.has_standard_statistics() { deviation } else { variance },
             Exact::Deviation,
             made,
         )
     }),
-    plain("STDDEV_SAMPLE", "(DOUBLE) -> DOUBLE", "The standard deviation of a sample.", true, |made| {
+    definition("STDDEV_SAMPLE", "(DOUBLE) -> DOUBLE", "The standard deviation of a sample.", true, |made| {
         Moments::boxed(deviation, Exact::Deviation, made)
     }),
     Definition {
         columns: 2,
-        ..plain(
+        ..definition(
             "CORRELATION",
             "(DOUBLE, DOUBLE) -> DOUBLE",
             "Pearson's correlation of two columns.",
@@ -73,6 +76,7 @@ pub(super) const ALL: &[Definition] = &[
 ];
 
 struct Count {
+    /// Whether the call is `COUNT(*)`, which also counts rows with nulls.
     rows: bool,
 }
 
@@ -101,10 +105,11 @@ impl Aggregate for Count {
     }
 }
 
-/// Of numbers or of arrays of them.
+/// SUM of numbers or SUM_LIST of arrays, with the type of the result.
 ///
-/// The state is exact: a total outside the range of an integer type is a decimal, until other values bring it back. It is
-/// null after a double has overflowed, or a decimal in an earlier release.
+/// The state is exact: a total outside the range of an integer type is held as a decimal, until other values bring it
+/// back into range. A null state means an overflow: of a double, or of a decimal in state that an earlier release
+/// stored.
 struct Sum(SqlType);
 
 impl Sum {
@@ -148,6 +153,7 @@ impl Sum {
         }
     }
 
+    /// Returns the sum as the integer type of the result, or as a decimal if it is out of range.
     fn integer(&self, sum: i128) -> Value {
         let narrow = match self.0 {
             SqlType::Integer => sum.try_into().map(Value::Integer),
@@ -195,6 +201,7 @@ impl Aggregate for Sum {
     }
 }
 
+/// MIN or MAX. The state is the least or greatest value so far.
 struct Extreme {
     greatest: bool,
 }
@@ -205,11 +212,11 @@ impl Extreme {
     }
 }
 
-/// Its state maps each value to its count, in order.
+/// MIN or MAX over a table, whose rows can be retracted. The state maps each value to its count, sorted by value.
 struct RetractableExtreme(Extreme);
 
 impl RetractableExtreme {
-    fn counted(state: Value, value: &Value, by: i64) -> Value {
+    fn adjust_count(state: Value, value: &Value, by: i64) -> Value {
         if value.is_null() {
             return state;
         }
@@ -225,11 +232,11 @@ impl RetractableExtreme {
 
 impl Aggregate for RetractableExtreme {
     fn add(&self, state: Value, arguments: &[Value]) -> Value {
-        Self::counted(state, &arguments[0], 1)
+        Self::adjust_count(state, &arguments[0], 1)
     }
 
     fn undo(&self, state: Value, arguments: &[Value]) -> Value {
-        Self::counted(state, &arguments[0], -1)
+        Self::adjust_count(state, &arguments[0], -1)
     }
 
     fn merge(&self, _: Value, _: Value) -> Value {
@@ -262,7 +269,7 @@ impl Aggregate for Extreme {
     }
 }
 
-/// Numbers of a state that is a struct of doubles.
+/// Reads a state that is a struct of doubles. Missing fields are zero.
 fn numbers<const N: usize>(state: &Value) -> [f64; N] {
     match state {
         Value::Struct(values) => {
@@ -281,7 +288,8 @@ fn combined<const N: usize>(a: &Value, b: [f64; N], sign: f64) -> Value {
     state(std::array::from_fn::<f64, N, _>(|place| a[place] + sign * b[place]))
 }
 
-/// The count, the sum, and the sum of squared deviations from the mean; the function computes the result.
+/// AVG or a standard deviation. The state holds the count, the sum, and the sum of squared deviations from the mean,
+/// from which `statistic` computes the result.
 ///
 /// The stored state has a fourth field, its format. Format 1 lacks it and holds the plain sum of squares, which loses all
 /// precision when the values are large and close together. The state is null after an overflow.
@@ -333,20 +341,26 @@ impl Moments {
         }
     }
 
-    /// Chan's pairwise update. A negative count removes values.
+    /// Combines the stored moments with those of other values, by Chan's pairwise update. A negative count removes
+    /// values.
     fn combine(&self, mut stored: Value, [count_b, sum_b, deviations_b]: [f64; 3]) -> Value {
         if stored.is_null() {
             return stored;
         }
+
         let [count_a, sum_a, deviations_a] = Self::read(&stored);
-        let (count, delta) = (count_a + count_b, sum_b * count_a - sum_a * count_b);
+        let count = count_a + count_b;
+        let delta = sum_b * count_a - sum_a * count_b;
         let weight = count_a * count_b * count;
         let between = if weight == 0.0 { 0.0 } else { delta * delta / weight };
         let combined = [count, sum_a + sum_b, deviations_a + deviations_b + between, 2.0];
+
         let overflows = !combined[1].is_finite() || self.uses_deviations && !combined[2].is_finite();
         if overflows && sum_a.is_finite() && sum_b.is_finite() {
             return Value::Null;
         }
+
+        // Reuse the allocation of the state if nothing else shares it.
         if let Value::Struct(fields) = &mut stored
             && let Some(fields) = Arc::get_mut(fields).filter(|fields| fields.len() == combined.len())
         {
@@ -383,7 +397,7 @@ impl Aggregate for Moments {
     }
 }
 
-/// Count, both sums, both sums of squares, and the sum of products.
+/// CORRELATION from rounded sums. The state holds the count, Σx, Σy, Σx², Σy² and Σxy.
 struct Correlation;
 
 impl Correlation {

@@ -28,7 +28,8 @@ pub(super) const ALL: &[Definition] = &[
     },
 ];
 
-/// `TOPK(value, a, b, 3)`: structs of the value and the other columns.
+/// Returns the parameter types and the result type of a call such as `TOPK(value, a, b, 3)`, whose result is an array
+/// of structs of the value and the other columns.
 pub(super) fn with_columns(kinds: &[Option<SqlType>]) -> Result<(Vec<SqlType>, SqlType)> {
     let known: Option<Vec<SqlType>> = kinds.iter().cloned().collect();
     let refused = || {
@@ -36,6 +37,7 @@ pub(super) fn with_columns(kinds: &[Option<SqlType>]) -> Result<(Vec<SqlType>, S
         Error::statement(format!("Function 'TOPK' does not accept parameters ({}).", kinds.join(", ")))
     };
     let known = known.filter(|kinds| kinds.last() == Some(&SqlType::Integer)).ok_or_else(refused)?;
+
     let field = |(place, kind): (usize, &SqlType)| Field {
         name: if place == 0 { "sort_col".to_owned() } else { format!("col{}", place - 1) },
         kind: kind.clone(),
@@ -44,9 +46,11 @@ pub(super) fn with_columns(kinds: &[Option<SqlType>]) -> Result<(Vec<SqlType>, S
     Ok((known, SqlType::array(SqlType::Struct(fields.into()))))
 }
 
+/// TOPK or TOPKDISTINCT. The state is an array of at most `count` items, greatest first.
 struct Top {
     count: usize,
     distinct: bool,
+    /// Whether each item is a struct whose first field is the value to sort by.
     has_columns: bool,
 }
 

@@ -14,7 +14,7 @@ pub struct Order {
     pub nulls_first: bool,
 }
 
-/// As in ORDER BY, without the defaults.
+/// Prints the order as in ORDER BY, omitting what is the default.
 impl fmt::Display for Order {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match (self.is_descending, self.nulls_first) {
@@ -68,10 +68,13 @@ pub fn put(out: &mut Vec<u8>, value: &Value) {
     }
 }
 
+/// Appends a number with its sign bit flipped, so that negative numbers sort first.
 pub fn put_i64(out: &mut Vec<u8>, number: i64) {
     out.extend((number ^ i64::MIN).to_be_bytes());
 }
 
+/// Appends each item after a byte 1, and ends with a byte 0, so that a list sorts before any longer list that begins
+/// with it.
 fn put_list<'a>(out: &mut Vec<u8>, items: impl Iterator<Item = &'a Value>) {
     for item in items {
         out.push(1);
@@ -80,7 +83,7 @@ fn put_list<'a>(out: &mut Vec<u8>, items: impl Iterator<Item = &'a Value>) {
     out.push(0);
 }
 
-/// Ends with 0. The bytes 0 and 1 are written as 1 1 and 1 2.
+/// Appends the bytes and a terminating 0. The bytes 0 and 1 are escaped as `1 1` and `1 2`.
 fn put_bytes(out: &mut Vec<u8>, mut bytes: &[u8]) {
     while let Some(at) = bytes.iter().position(|byte| *byte < 2) {
         out.extend_from_slice(&bytes[..at]);
@@ -91,13 +94,14 @@ fn put_bytes(out: &mut Vec<u8>, mut bytes: &[u8]) {
     out.push(0);
 }
 
-/// The sign, the exponent, and the digits without trailing zeros, so that the scale does not matter.
+/// Appends the sign, the exponent, and the digits without trailing zeros, so that the scale does not matter.
 fn put_decimal(out: &mut Vec<u8>, number: &Decimal) {
     let digits = number.unscaled.magnitude().to_string();
     let significant = digits.trim_end_matches('0');
     if significant.is_empty() {
         return out.push(1);
     }
+
     out.push(if number.is_negative() { 0 } else { 2 });
     let start = out.len();
     put_i64(out, digits.len() as i64 - i64::from(number.scale));

@@ -13,18 +13,18 @@ pub struct UserFunction {
     pub parameters: Vec<SqlType>,
     pub result: SqlType,
     pub body: Body,
-    /// The operations of one call, including those of the functions that it calls.
+    /// The number of operations in one call, including those of the functions that this one calls.
     pub cost: usize,
-    /// Whether it reads the clock or is random.
+    /// Whether the function reads the clock or is random.
     pub is_volatile: bool,
-    /// Differs if its text does, or that of a function that it calls. It is not stored.
+    /// A hash that changes with the text of this function, or of any function that it calls. The hash is never stored.
     pub fingerprint: u64,
-    /// Its CREATE FUNCTION statement. A Rust function has none.
+    /// The CREATE FUNCTION statement, or `None` for a function written in Rust.
     pub sql: Option<String>,
 }
 
 impl UserFunction {
-    /// `(INTEGER, STRING) -> BOOLEAN`
+    /// Returns the signature as text, such as `(INTEGER, STRING) -> BOOLEAN`.
     pub fn signature(&self) -> String {
         let parameters: Vec<String> = self.parameters.iter().map(SqlType::to_string).collect();
         format!("({}) -> {}", parameters.join(", "), self.result)
@@ -43,7 +43,7 @@ impl fmt::Debug for UserFunction {
     }
 }
 
-/// A statement sees one function of each name.
+/// Compares only names, because a statement sees one function of each name.
 impl PartialEq for UserFunction {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name

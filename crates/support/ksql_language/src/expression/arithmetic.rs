@@ -20,7 +20,7 @@ type Binary = fn(&Value, &Value) -> Result<Value, EvaluationError>;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Overflow {
     Fails,
-    /// In plans of version 1. It is reported.
+    /// The integer wraps around, as in plans of version 1, and an evaluation error is recorded.
     Wraps,
 }
 
@@ -38,9 +38,11 @@ impl Compiler<'_> {
             Error::statement(format!("Unsupported arithmetic types. {a} {b}"))
         };
         let (Some(from), Some(to)) = (&left.kind, &right.kind) else { return Err(unsupported()) };
+
         if how == Arithmetic::Add && *from == SqlType::String && *to == SqlType::String {
             return Ok(joined(left.run, right.run));
         }
+
         if [from, to]
             .into_iter()
             .filter_map(SqlType::as_decimal)
@@ -50,10 +52,12 @@ impl Compiler<'_> {
                 "An operand can have at most {OPERAND_PRECISION_MAX} digits. CAST it to a smaller DECIMAL."
             )));
         }
-        let kind = result(how, from, to).ok_or_else(unsupported)?;
+
+        let kind = result_type(how, from, to).ok_or_else(unsupported)?;
         if let SqlType::Decimal { scale, .. } = kind {
             return Ok(Compiled::new(kind, decimal(how, left.run, right.run, scale)));
         }
+
         let (left, right) = (left.run, right.run);
         if kind != SqlType::Double {
             let is_bigint = kind == SqlType::Bigint;
@@ -62,6 +66,7 @@ impl Compiler<'_> {
                 _ => Ok(Value::Null),
             }));
         }
+
         let operate = double(how);
         Ok(Compiled::new(kind, move |env| match (left(env)?, right(env)?) {
             (Value::Null, _) | (_, Value::Null) => Ok(Value::Null),
@@ -90,8 +95,8 @@ impl Compiler<'_> {
 
     /// `||` converts both operands to strings.
     pub(super) fn concat(&mut self, a: &Expression, b: &Expression) -> Result<Compiled> {
-        let mut text = |one: &Expression| -> Result<Evaluate> {
-            let compiled = self.compile(one)?;
+        let mut text = |operand: &Expression| -> Result<Evaluate> {
+            let compiled = self.compile(operand)?;
             let kind = compiled.kind.clone().unwrap_or(SqlType::String);
             if kind == SqlType::String {
                 return Ok(compiled.run);
@@ -119,7 +124,7 @@ fn joined(left: Evaluate, right: Evaluate) -> Compiled {
 }
 
 /// Returns the result type, or `None` for non-numeric operands.
-fn result(how: Arithmetic, a: &SqlType, b: &SqlType) -> Option<SqlType> {
+fn result_type(how: Arithmetic, a: &SqlType, b: &SqlType) -> Option<SqlType> {
     let wider = a.wider_number(b)?;
     if !matches!(wider, SqlType::Decimal { .. }) {
         return Some(wider);
@@ -170,6 +175,7 @@ fn as_decimal(value: &Value) -> Option<Cow<'_, Decimal>> {
     }
 }
 
+/// Computes with 128 bits, in which no operation on two 64-bit integers overflows.
 #[inline]
 fn exact(how: Arithmetic, a: i64, b: i64) -> Result<i128, &'static str> {
     Ok(match how {
@@ -182,6 +188,7 @@ fn exact(how: Arithmetic, a: i64, b: i64) -> Result<i128, &'static str> {
     })
 }
 
+/// Narrows a result to BIGINT or INTEGER, and handles an overflow.
 #[inline]
 fn integer(number: i128, is_bigint: bool, overflow: Overflow) -> Result<Value, EvaluationError> {
     let (value, wrapped) = match is_bigint {
@@ -212,6 +219,7 @@ pub(super) fn in_range(narrow: cast::Cast, to: &SqlType, overflow: Overflow) -> 
             Value::Decimal(_) => below < *value && *value < above,
             _ => true,
         };
+
         if !fits {
             let error = format!("{} is out of range for {to}", cast::display(value));
             if overflow == Overflow::Fails {

@@ -24,6 +24,7 @@ impl Compiler<'_> {
                 arguments.len()
             )));
         }
+
         let argument = |(argument, kind)| {
             let compiled = self.compile_as(argument, kind);
             compiled
@@ -31,6 +32,7 @@ impl Compiler<'_> {
                 .map_err(|error| Error::statement(format!("{function}: {error}")))
         };
         let runs = arguments.iter().zip(&function.parameters).map(argument).collect::<Result<Vec<_>>>()?;
+
         let function = function.clone();
         Ok(Compiled::new(function.result.clone(), move |env| {
             let values = runs.iter().map(|run| run(env)).collect::<Result<Vec<_>, _>>()?;
@@ -52,6 +54,7 @@ impl Compiler<'_> {
         };
         let mut letters = separator.chars();
         let (Some(separator), None) = (letters.next(), letters.next()) else { return Ok(None) };
+
         let (text, skipped) = (self.compile(text)?.run, *position as usize - 1);
         Ok(Some(
             Compiled::new(SqlType::String, move |env| {
@@ -75,29 +78,34 @@ impl Compiler<'_> {
         if crate::table_functions::is_table_function(name) {
             return Err(Error::statement(format!("the table function {name} is allowed only in SELECT")));
         }
+
         let arguments = if arguments == [Expression::Star] { &[] } else { arguments };
-        let mut compiled = arguments.iter().map(|one| self.compile(one)).collect::<Result<Vec<_>>>()?;
-        // Strings are coerced to the temporal type of another argument.
-        let time = compiled.iter().filter_map(|one| one.kind.clone()).find(SqlType::is_time);
+        let mut compiled =
+            arguments.iter().map(|argument| self.compile(argument)).collect::<Result<Vec<_>>>()?;
+
+        // String literals are coerced to the temporal type of another argument.
+        let time = compiled.iter().filter_map(|argument| argument.kind.clone()).find(SqlType::is_time);
         if let Some(time) = time.filter(|_| matches!(name, "GREATEST" | "LEAST" | "COALESCE" | "IFNULL")) {
-            for (one, expression) in compiled.iter_mut().zip(arguments) {
+            for (argument, expression) in compiled.iter_mut().zip(arguments) {
                 if matches!(expression, Expression::String(_)) {
-                    *one = self.compile_as(expression, &time)?;
+                    *argument = self.compile_as(expression, &time)?;
                 }
             }
         }
-        let kinds: Vec<Option<SqlType>> = compiled.iter().map(|one| one.kind.clone()).collect();
+
+        let kinds: Vec<Option<SqlType>> = compiled.iter().map(|argument| argument.kind.clone()).collect();
         let resolved = functions::resolved(name, &kinds)?;
         let widened = |(from, to): (&Option<SqlType>, &Option<SqlType>)| -> Option<Cast> {
             let (from, to) = (from.as_ref()?, to.as_ref()?);
             if from == to { None } else { Some(bounded(widen(from, to)?, from, to)) }
         };
         let casts: Vec<Option<Cast>> = kinds.iter().zip(&resolved.parameters).map(widened).collect();
-        let runs: Vec<_> = compiled.into_iter().map(|one| one.run).collect();
+        let runs: Vec<_> = compiled.into_iter().map(|argument| argument.run).collect();
         let (function, result) = (resolved.function, resolved.result);
         let kinds: Vec<Option<SqlType>> =
             resolved.parameters.into_iter().zip(kinds).map(|(wanted, own)| wanted.or(own)).collect();
         let kind = result.clone();
+
         Ok(Compiled::new(kind, move |env| {
             let mut values = Vec::with_capacity(runs.len());
             for (run, cast) in runs.iter().zip(&casts) {
@@ -110,6 +118,7 @@ impl Compiler<'_> {
                     None => value,
                 });
             }
+
             let steps = |value: &Value| value.as_str().map_or(0, str::len);
             crate::budget::spend(crate::budget::CALL_STEPS + values.iter().map(steps).sum::<usize>())?;
             let call = Call { arguments: &values, kinds: &kinds, result: &result };

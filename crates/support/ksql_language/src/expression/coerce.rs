@@ -10,14 +10,14 @@ use crate::syntax::expression::Expression;
 
 impl Compiler<'_> {
     /// Returns the common type of the expressions, or `None` if all are NULL.
-    pub(super) fn common(&mut self, all: &[&Expression]) -> Result<Option<SqlType>> {
+    pub(super) fn common(&mut self, expressions: &[&Expression]) -> Result<Option<SqlType>> {
         let mut common: Option<SqlType> = None;
-        for one in all {
-            let Some(kind) = self.compile(one)?.kind else { continue };
+        for expression in expressions {
+            let Some(kind) = self.compile(expression)?.kind else { continue };
             common = Some(match common {
                 None => kind,
-                Some(known) => merged(&known, &kind, one).ok_or_else(|| {
-                    Error::statement(format!("operator does not exist: {known} = {kind} ({one})\nHint: You might need to add explicit type casts."))
+                Some(known) => common_type(&known, &kind, expression).ok_or_else(|| {
+                    Error::statement(format!("operator does not exist: {known} = {kind} ({expression})\nHint: You might need to add explicit type casts."))
                 })?,
             });
         }
@@ -35,7 +35,7 @@ impl Compiler<'_> {
             (Expression::Array(items), SqlType::Array(item)) => {
                 let items = items
                     .iter()
-                    .map(|one| Ok(self.compile_as(one, item)?.run))
+                    .map(|element| Ok(self.compile_as(element, item)?.run))
                     .collect::<Result<Vec<_>>>()?;
                 return Ok(Compiled::new(wanted.clone(), move |env| {
                     let items = items.iter().map(|item| item(env)).collect::<Result<Vec<_>, _>>()?;
@@ -56,11 +56,14 @@ impl Compiler<'_> {
             }
             _ => {}
         }
+
+        // Any other expression is compiled with its own type, and then cast if the cast is implicit.
         let compiled = self.compile(expression)?;
         let Some(kind) = &compiled.kind else { return constant(Value::Null) };
         if kind == wanted {
             return Ok(compiled);
         }
+
         let is_literal = is_literal(expression);
         let fits = cast::widen(kind, wanted).is_some()
             || is_literal && (*wanted == SqlType::String || kind.is_number() && wanted.is_number())
@@ -76,6 +79,7 @@ impl Compiler<'_> {
                 shown(Some(kind))
             )));
         };
+
         let (cast, run) = (bounded(cast, kind, wanted), compiled.run);
         Ok(Compiled::new(wanted.clone(), move |env| Ok(cast(&run(env)?)?)).charged())
     }
@@ -97,7 +101,8 @@ pub(super) fn is_literal(expression: &Expression) -> bool {
     }
 }
 
-/// The narrowest type that holds a number which is written as text. Beside a DECIMAL, that is a DECIMAL.
+/// Returns the narrowest type that holds a number which is written as text. If `beside` is a DECIMAL, so is the
+/// result.
 fn number_type(text: &str, beside: &SqlType) -> Option<SqlType> {
     Some(match text.parse::<i64>().ok().filter(|_| !matches!(beside, SqlType::Decimal { .. })) {
         Some(number) if i32::try_from(number).is_ok() => SqlType::Integer,
@@ -109,22 +114,25 @@ fn number_type(text: &str, beside: &SqlType) -> Option<SqlType> {
     })
 }
 
-/// Returns a common type of both. `kind` is the type of `next`, whose literals may still be coerced.
-fn merged(known: &SqlType, kind: &SqlType, next: &Expression) -> Option<SqlType> {
+/// Returns a type for values of both `known` and `kind`. `kind` is the type of `next`, whose literals may still be
+/// coerced.
+fn common_type(known: &SqlType, kind: &SqlType, next: &Expression) -> Option<SqlType> {
     if let Some(wider) = known.wider_number(kind) {
         return Some(wider);
     }
     let part = |place: usize| next.parts().get(place).map_or(&Expression::Star, |part| *part);
-    // Any item of a constructor can be the text that needs the widest type.
+    // Any item of an ARRAY or MAP constructor can be the string literal that needs the widest type, so all items are
+    // examined.
     let with_parts = |known: &SqlType, kind: &SqlType, first: usize, step: usize| {
         let others = next.parts().into_iter().skip(first).step_by(step);
-        let common = merged(known, kind, part(first))?;
-        Some(others.fold(common, |common, one| merged(&common, kind, one).unwrap_or(common)))
+        let common = common_type(known, kind, part(first))?;
+        Some(others.fold(common, |common, other| common_type(&common, kind, other).unwrap_or(common)))
     };
+
     match (known, kind) {
         (known, kind) if known == kind => Some(known.clone()),
         (known, SqlType::String) if known.is_number() => match next {
-            // Text that is no number is reported when it is converted.
+            // Text that is not a number is reported later, when it is converted.
             Expression::String(text) => {
                 number_type(text.trim(), known).map_or(Some(known.clone()), |own| known.wider_number(&own))
             }
@@ -143,7 +151,7 @@ fn merged(known: &SqlType, kind: &SqlType, next: &Expression) -> Option<SqlType>
             let mut fields: Vec<Field> = a.to_vec();
             for (place, field) in b.iter().enumerate() {
                 match fields.iter_mut().find(|known| known.name == field.name) {
-                    Some(known) => known.kind = merged(&known.kind, &field.kind, part(place))?,
+                    Some(known) => known.kind = common_type(&known.kind, &field.kind, part(place))?,
                     None => fields.push(field.clone()),
                 }
             }

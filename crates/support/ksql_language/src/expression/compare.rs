@@ -1,4 +1,4 @@
-//! Comparisons, BETWEEN and IN. Their result is null if it depends on a null.
+//! Comparisons, BETWEEN and IN. A result is null if it depends on a null operand.
 
 use std::cmp::Ordering;
 
@@ -22,6 +22,7 @@ impl Comparison {
         }
     }
 
+    /// Compares two values. Returns `None` if the result is SQL's null.
     #[inline]
     fn holds(self, a: &Value, b: &Value) -> Option<bool> {
         match self {
@@ -70,6 +71,7 @@ impl Compiler<'_> {
             Error::statement(format!("Cannot compare {a} ({x}) to {b} ({y}) with {}.", how.word()))
         };
         let (Some(x), Some(y)) = (&left.kind, &right.kind) else { return Ok((left, right)) };
+
         let has_order =
             !matches!(x, SqlType::Array(_) | SqlType::Map(..) | SqlType::Struct(_) | SqlType::Boolean);
         let asks_equality = matches!(
@@ -79,6 +81,7 @@ impl Compiler<'_> {
         if !has_order && !asks_equality {
             return Err(refused());
         }
+
         if x == y || x.is_number() && y.is_number() {
             return Ok((left, right));
         }
@@ -119,13 +122,17 @@ impl Compiler<'_> {
         let Some(kind) = self.common(&all).map_err(invalid)? else {
             return Ok(Compiled::constant(Some(SqlType::Boolean), Value::Null));
         };
+
         let value = self.compile_as(value, &kind).map_err(invalid)?.run;
-        let one = |one: &Expression| self.compile_as(one, &kind).map(|one| one.run).map_err(invalid);
-        let list = list.iter().map(one).collect::<Result<Vec<_>>>()?;
+        let compile_item =
+            |item: &Expression| self.compile_as(item, &kind).map(|compiled| compiled.run).map_err(invalid);
+        let list = list.iter().map(compile_item).collect::<Result<Vec<_>>>()?;
+
         Ok(Compiled::new(SqlType::Boolean, move |env| {
-            let (value, mut found) = (value(env)?, Some(false));
-            for one in &list {
-                match Comparison::Equal.holds(&value, &one(env)?) {
+            let value = value(env)?;
+            let mut found = Some(false);
+            for item in &list {
+                match Comparison::Equal.holds(&value, &item(env)?) {
                     Some(true) => return Ok(Value::Boolean(true)),
                     Some(false) => {}
                     None => found = None,

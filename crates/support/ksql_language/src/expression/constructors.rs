@@ -1,4 +1,4 @@
-//! `ARRAY[…]`, `MAP(…)`, `STRUCT(…)`.
+//! Compiles the constructors `ARRAY[…]`, `MAP(…)` and `STRUCT(…)`.
 
 use super::{Compiled, Compiler, problem};
 use crate::data::types::{Field, SqlType};
@@ -14,6 +14,7 @@ impl Compiler<'_> {
                 "Array constructor cannot be empty. Please supply at least one element.",
             ));
         }
+
         let kind = self.common(&items.iter().collect::<Vec<_>>())?;
         let kind = kind.ok_or_else(|| {
             Error::statement("Cannot construct an array with all NULL elements. CAST one of them.")
@@ -27,10 +28,12 @@ impl Compiler<'_> {
                 "Map constructor cannot be empty. Please supply at least one key value pair.",
             ));
         }
+
         let keys = self.common(&entries.iter().map(|(key, _)| key).collect::<Vec<_>>())?;
         let values = self.common(&entries.iter().map(|(_, value)| value).collect::<Vec<_>>())?;
         let missing = |what: &str| Error::statement(format!("Cannot construct a map with all NULL {what}"));
         let (keys, values) = (keys.ok_or_else(|| missing("keys"))?, values.ok_or_else(|| missing("values"))?);
+
         let mut compiled = Vec::with_capacity(entries.len());
         for (key, value) in entries {
             compiled.push((self.compile_as(key, &keys)?.run, self.compile_as(value, &values)?.run));
@@ -54,6 +57,7 @@ impl Compiler<'_> {
             kinds.push(Field { name: name.clone(), kind });
             runs.push(value.run);
         }
+
         Ok(Compiled::new(SqlType::Struct(kinds.into()), move |env| {
             let field = |run: &super::Evaluate| {
                 run(env).unwrap_or_else(|error| {

@@ -9,20 +9,21 @@ use crate::error::{Error, EvaluationError, Result};
 use crate::functions;
 use crate::syntax::expression::Expression;
 
-/// What a call costs even if it builds nothing, so that nested loops end.
+/// The bytes that each call of a lambda is charged even if it builds nothing, so that nested loops exhaust the budget
+/// and end.
 const CALL_BYTES: usize = 16;
 
 /// Calls the body of a lambda.
 fn apply(body: &Evaluate, env: &Env<'_>, arguments: &[&Value]) -> Result<Value, EvaluationError> {
     budget::charge(CALL_BYTES)?;
     let mut variables = env.variables.to_vec();
-    variables.extend(arguments.iter().map(|one| (*one).clone()));
+    variables.extend(arguments.iter().map(|argument| (*argument).clone()));
     budget::spend(budget::CALL_STEPS)?;
     body(&Env { row: env.row, variables: &variables })
 }
 
 impl Compiler<'_> {
-    /// The body of a lambda whose arguments have these types.
+    /// Compiles the body of a lambda whose arguments have these types. `name` is the function that takes the lambda.
     fn lambda(&mut self, name: &str, lambda: &Expression, kinds: &[Option<SqlType>]) -> Result<Compiled> {
         let Expression::Lambda(names, body) = lambda else {
             return Err(Error::statement(format!(
@@ -33,10 +34,11 @@ impl Compiler<'_> {
             let text = format!("the lambda of {name} takes {} arguments, not {}", kinds.len(), names.len());
             return Err(Error::statement(text));
         }
-        let known = self.variables.len();
+
+        let outer_count = self.variables.len();
         self.variables.extend(names.iter().cloned().zip(kinds.iter().cloned()));
         let body = self.compile(body);
-        self.variables.truncate(known);
+        self.variables.truncate(outer_count);
         body
     }
 
@@ -46,9 +48,10 @@ impl Compiler<'_> {
             Error::statement(format!("Function '{name}' does not accept parameters ({kind}, LAMBDA)."))
         };
         let Some(first) = arguments.first() else { return Err(refused(&None)) };
-        let all = self.compile(first)?;
-        let run = all.run.clone();
-        match (name, &all.kind, &arguments[1..]) {
+        let collection = self.compile(first)?;
+        let run = collection.run.clone();
+
+        match (name, &collection.kind, &arguments[1..]) {
             ("TRANSFORM", Some(SqlType::Array(item)), [lambda]) => {
                 let body = self.lambda(name, lambda, &[Some((**item).clone())])?;
                 let kind = body
@@ -121,24 +124,26 @@ impl Compiler<'_> {
     }
 }
 
-/// The accumulator keeps the type of the initial value.
-fn reduce(all: Evaluate, initial: Compiled, body: Compiled) -> Result<Compiled> {
+/// Compiles REDUCE. The accumulator keeps the type of the initial value.
+fn reduce(collection: Evaluate, initial: Compiled, body: Compiled) -> Result<Compiled> {
     let kind = initial.kind.clone().or_else(|| body.kind.clone());
     let kind = kind.ok_or_else(|| Error::statement("the state of REDUCE has no type; CAST it"))?;
-    let same = body.kind.as_ref().and_then(|from| Some(bounded(cast(from, &kind)?, from, &kind)));
-    let same = same.ok_or_else(|| Error::statement(format!("the lambda of REDUCE must return {kind}")))?;
+    let to_state_type = body.kind.as_ref().and_then(|from| Some(bounded(cast(from, &kind)?, from, &kind)));
+    let to_state_type =
+        to_state_type.ok_or_else(|| Error::statement(format!("the lambda of REDUCE must return {kind}")))?;
+
     Ok(Compiled::new(kind, move |env| {
         let mut state = (initial.run)(env)?;
-        match all(env)? {
+        match collection(env)? {
             _ if state.is_null() => {}
             Value::Array(items) => {
                 for item in items.iter() {
-                    state = same(&apply(&body.run, env, &[&state, item])?)?;
+                    state = to_state_type(&apply(&body.run, env, &[&state, item])?)?;
                 }
             }
             Value::Map(entries) => {
                 for (key, value) in entries.iter() {
-                    state = same(&apply(&body.run, env, &[&state, key, value])?)?;
+                    state = to_state_type(&apply(&body.run, env, &[&state, key, value])?)?;
                 }
             }
             _ => {}

@@ -26,6 +26,7 @@ impl Compiler<'_> {
     }
 }
 
+/// An element of a pattern: `%`, `_`, or a literal character.
 #[derive(Clone, Copy, PartialEq)]
 enum Part {
     Any,
@@ -39,13 +40,13 @@ impl Part {
     }
 }
 
-/// The text after a segment at its start. A segment has no `%`.
+/// Returns the rest of the text if it starts with `segment`. A segment is a piece of a pattern that has no `%`.
 fn after_prefix<'a>(text: &'a str, segment: &[Part]) -> Option<&'a str> {
     let mut chars = text.chars();
     segment.iter().all(|part| part.accepts(chars.next())).then_some(chars.as_str())
 }
 
-/// The text after the first occurrence of a segment.
+/// Returns the text after the first occurrence of a segment.
 fn after_first<'a>(text: &'a str, segment: &[Part]) -> Option<&'a str> {
     let literal = segment.iter().map(|part| if let Part::Char(c) = part { Some(*c) } else { None });
     if let Some(literal) = literal.collect::<Option<String>>() {
@@ -55,7 +56,7 @@ fn after_first<'a>(text: &'a str, segment: &[Part]) -> Option<&'a str> {
     starts.find_map(|(start, _)| after_prefix(&text[start..], segment))
 }
 
-/// Takes linear time, unless a `_` stands between two `%`.
+/// Whether the text matches a LIKE pattern. Takes linear time, unless a `_` stands between two `%`.
 pub fn matches(text: &str, pattern: &str, escape: Option<char>) -> bool {
     let mut parts = Vec::new();
     let mut chars = pattern.chars();
@@ -67,6 +68,9 @@ pub fn matches(text: &str, pattern: &str, escape: Option<char>) -> bool {
             c => Part::Char(c),
         });
     }
+
+    // The first segment must match at the start and the last at the end. For each one between, the earliest match is
+    // the best.
     let mut segments = parts.split(|part| *part == Part::Any);
     let Some(rest) = segments.next().and_then(|first| after_prefix(text, first)) else { return false };
     let Some(last) = segments.next_back() else { return rest.is_empty() };

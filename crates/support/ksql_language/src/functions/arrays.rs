@@ -52,11 +52,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     f("ARRAY_MAX", "(ARRAY<T>) -> T", "The greatest item.", |call| {
         check_comparable(call)?;
-        Ok(known(call).max().cloned().unwrap_or_default())
+        Ok(non_null_items(call).max().cloned().unwrap_or_default())
     }),
     f("ARRAY_MIN", "(ARRAY<T>) -> T", "The least item.", |call| {
         check_comparable(call)?;
-        Ok(known(call).min().cloned().unwrap_or_default())
+        Ok(non_null_items(call).min().cloned().unwrap_or_default())
     }),
     n("ARRAY_REMOVE", "(ARRAY<T>, T) -> ARRAY<T>", "The array without the item.", |call| {
         if call.arguments[0].is_null() {
@@ -72,7 +72,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "The sorted array, nulls last; 'DESC' sorts descending.",
         |call| {
             check_comparable(call)?;
-            let mut items: Vec<Value> = known(call).cloned().collect();
+            let mut items: Vec<Value> = non_null_items(call).cloned().collect();
             items.sort();
             if call.has(1) && call.text(1).to_uppercase().starts_with("DESC") {
                 items.reverse();
@@ -113,12 +113,14 @@ fn series(call: &Call<'_>) -> Result<Value, EvaluationError> {
     if step == 0 && start != end {
         return Err(EvaluationError::new("GENERATE_SERIES step cannot be zero"));
     }
+
     let count = if start == end { 0 } else { (end - start) / step };
     if !(0..=SERIES_MAX).contains(&count) {
         return Err(EvaluationError::new(
             "GENERATE_SERIES has a step in the wrong direction, or too many numbers",
         ));
     }
+
     budget::reserve(count as usize * size_of::<Value>())?;
     let is_int = matches!(call.result, SqlType::Array(item) if **item == SqlType::Integer);
     let number = |index: i128| {
@@ -128,7 +130,8 @@ fn series(call: &Call<'_>) -> Result<Value, EvaluationError> {
     Ok(array((0..=count).map(number).collect()))
 }
 
-/// Comparing two maps sorts both, so one large map among many items would take quadratic time.
+/// Fails if comparing the items would be too slow. Comparing two maps sorts both, so one large map among many items
+/// would take quadratic time.
 fn check_comparable(call: &Call<'_>) -> Result<(), EvaluationError> {
     const COMPARED_ENTRIES_MAX: usize = 100_000_000;
     fn largest_map(values: &[Value]) -> usize {
@@ -142,6 +145,7 @@ fn check_comparable(call: &Call<'_>) -> Result<(), EvaluationError> {
         };
         values.iter().map(largest).max().unwrap_or(0)
     }
+
     let count: usize = (0..call.arguments.len()).map(|place| call.items(place).len()).sum();
     budget::spend(count)?;
     let has_parts = matches!(&call.kinds[0], Some(SqlType::Array(item))
@@ -154,14 +158,14 @@ fn check_comparable(call: &Call<'_>) -> Result<(), EvaluationError> {
     Ok(())
 }
 
-/// The distinct items of the first array that the second has, or lacks.
+/// Returns the distinct items of the first array that the second contains if `has`, and otherwise those that it lacks.
 fn filter_by_second(call: &Call<'_>, has: bool) -> Result<Value, EvaluationError> {
     check_comparable(call)?;
     let second: BTreeSet<&Value> = call.items(1).iter().collect();
     Ok(array(distinct(call.items(0).iter().filter(|item| second.contains(item) == has))))
 }
 
-fn known<'a>(call: &Call<'a>) -> impl Iterator<Item = &'a Value> {
+fn non_null_items<'a>(call: &Call<'a>) -> impl Iterator<Item = &'a Value> {
     let items: &'a [Value] = call.arguments[0].as_array().map_or(&[], |items| items);
     items.iter().filter(|item| !item.is_null())
 }

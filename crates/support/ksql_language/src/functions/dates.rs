@@ -22,9 +22,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
             Ok(Value::Timestamp(Zone::parse(call.text(2))?.to_local(moment)))
         },
     ),
-    f("DATEADD", "(UNIT, INT, DATE) -> DATE", "Adds an interval to a date.", |call| date_moved(call, 1)),
+    f("DATEADD", "(UNIT, INT, DATE) -> DATE", "Adds an interval to a date.", |call| add_to_date(call, 1)),
     f("DATESUB", "(UNIT, INT, DATE) -> DATE", "Subtracts an interval from a date.", |call| {
-        date_moved(call, -1)
+        add_to_date(call, -1)
     }),
     f(
         "DATETOSTRING",
@@ -85,15 +85,15 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "Milliseconds since 1970 of a text; PARSE_TIMESTAMP gives a timestamp.",
         |call| parse(call).map(Value::Bigint),
     ),
-    f("TIMEADD", "(UNIT, INT, TIME) -> TIME", "Adds an interval to a time.", |call| time_moved(call, 1)),
+    f("TIMEADD", "(UNIT, INT, TIME) -> TIME", "Adds an interval to a time.", |call| add_to_time(call, 1)),
     f("TIMESTAMPADD", "(UNIT, INT, TIMESTAMP) -> TIMESTAMP", "Adds an interval to a timestamp.", |call| {
-        moved(call.i64(2), call, 1).map(Value::Timestamp)
+        add_interval(call.i64(2), call, 1).map(Value::Timestamp)
     }),
     f(
         "TIMESTAMPSUB",
         "(UNIT, INT, TIMESTAMP) -> TIMESTAMP",
         "Subtracts an interval from a timestamp.",
-        |call| moved(call.i64(2), call, -1).map(Value::Timestamp),
+        |call| add_interval(call.i64(2), call, -1).map(Value::Timestamp),
     ),
     f(
         "TIMESTAMPTOSTRING",
@@ -102,7 +102,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| format(call, call.i64(0), zone(call, 2)?),
     ),
     f("TIMESUB", "(UNIT, INT, TIME) -> TIME", "Subtracts an interval from a time.", |call| {
-        time_moved(call, -1)
+        add_to_time(call, -1)
     }),
     f("UNIX_DATE", "() -> INT; (DATE) -> INT", "Days since 1970 of a date, or of today.", |call| {
         let days = if call.has(0) { call.i64(0) } else { crate::clock_and_random::now().div_euclid(DAY) };
@@ -129,7 +129,7 @@ fn parse(call: &Call<'_>) -> Result<i64, EvaluationError> {
 }
 
 /// Adds a number of units to a timestamp, with calendar arithmetic for units of variable length.
-fn moved(millis: i64, call: &Call<'_>, sign: i64) -> Result<i64, EvaluationError> {
+fn add_interval(millis: i64, call: &Call<'_>, sign: i64) -> Result<i64, EvaluationError> {
     let unit = Unit::of(call.text(0)).ok_or("there is no such unit")?;
     let by = sign * call.i64(1);
     if let Some(length) = unit.millis() {
@@ -138,18 +138,19 @@ fn moved(millis: i64, call: &Call<'_>, sign: i64) -> Result<i64, EvaluationError
             .and_then(|by| millis.checked_add(by))
             .ok_or_else(|| EvaluationError::new("the time is out of range"));
     }
+
     let months = by.saturating_mul(if unit == Unit::Years { 12 } else { 1 });
-    let moved = Date::from_millis(millis).and_then(|date| date.add_months(months));
-    Ok(moved.ok_or("the date is out of range")?.days() * DAY + millis.rem_euclid(DAY))
+    let date = Date::from_millis(millis).and_then(|date| date.add_months(months));
+    Ok(date.ok_or("the date is out of range")?.days() * DAY + millis.rem_euclid(DAY))
 }
 
-fn date_moved(call: &Call<'_>, sign: i64) -> Result<Value, EvaluationError> {
-    let days = moved(call.i64(2) * DAY, call, sign)?.div_euclid(DAY);
+fn add_to_date(call: &Call<'_>, sign: i64) -> Result<Value, EvaluationError> {
+    let days = add_interval(call.i64(2) * DAY, call, sign)?.div_euclid(DAY);
     days.try_into().map(Value::Date).map_err(|_| EvaluationError::new("the date is out of range"))
 }
 
-fn time_moved(call: &Call<'_>, sign: i64) -> Result<Value, EvaluationError> {
-    Ok(Value::Time(moved(call.i64(2), call, sign)?.rem_euclid(DAY) as i32))
+fn add_to_time(call: &Call<'_>, sign: i64) -> Result<Value, EvaluationError> {
+    Ok(Value::Time(add_interval(call.i64(2), call, sign)?.rem_euclid(DAY) as i32))
 }
 
 #[cfg(test)]

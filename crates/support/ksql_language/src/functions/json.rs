@@ -78,7 +78,7 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, EvaluationError> {
     serde_json::from_str(text).map_err(|error| EvaluationError::new(format!("Invalid JSON format: {error}")))
 }
 
-/// Validates a document that is about to be taken apart.
+/// Validates a document, and reserves the memory for splitting it into its items or fields.
 fn document(text: &str) -> Result<&RawValue, EvaluationError> {
     budget::reserve(budget::decoded_json_size(text.as_bytes()))?;
     parse(text)
@@ -143,6 +143,7 @@ fn steps(path: &str) -> Option<Vec<String>> {
             let (step, after) = rest.strip_prefix('[')?.split_once(']')?;
             (name(step).filter(|step| !step.contains([':', ',']))?, after)
         };
+
         budget::reserve(steps.len() * budget::ITEM).ok()?;
         steps.push(step);
         rest = after;
@@ -151,10 +152,11 @@ fn steps(path: &str) -> Option<Vec<String>> {
 }
 
 fn at_path<'a>(mut value: &'a RawValue, path: &str) -> Result<Option<&'a RawValue>, EvaluationError> {
-    // Only a large document is worth a scan.
+    // Estimating the memory takes a scan of the text, which pays only for a large document.
     if value.get().len() > 64 << 10 {
         budget::reserve(budget::decoded_json_size(value.get().as_bytes()) / 4)?;
     }
+
     for step in steps(path).ok_or_else(|| format!("Invalid JSON path '{path}': use the form $.name[0]"))? {
         budget::spend(value.get().len())?;
         let found = match value.get().starts_with('[') {
@@ -169,16 +171,18 @@ fn at_path<'a>(mut value: &'a RawValue, path: &str) -> Result<Option<&'a RawValu
     Ok(Some(value))
 }
 
+/// Implements JSON_CONCAT: merges the arguments if all are objects, and otherwise concatenates them as arrays.
 fn concat(call: &Call<'_>) -> Result<Value, EvaluationError> {
     let charged = |place| {
         budget::charge(budget::decoded_json_size(call.text(place).as_bytes()))?;
         parse(call.text(place))
     };
     let all = (0..call.arguments.len()).map(charged).collect::<Result<Vec<&RawValue>, _>>()?;
-    let Some(objects) = all.iter().map(|one| fields(one)).collect::<Option<Vec<_>>>() else {
-        let items = all.into_iter().flat_map(|one| items(one).unwrap_or_else(|| vec![one]));
+    let Some(objects) = all.iter().map(|value| fields(value)).collect::<Option<Vec<_>>>() else {
+        let items = all.into_iter().flat_map(|value| items(value).unwrap_or_else(|| vec![value]));
         return Ok(Value::text(format!("[{}]", items.map(compact).collect::<Vec<_>>().join(","))));
     };
+
     let merged: serde_json::Map<_, _> =
         objects.into_iter().flatten().map(|(name, value)| (name, compact(value).into())).collect();
     let field =

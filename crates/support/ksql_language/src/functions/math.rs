@@ -6,8 +6,8 @@ use crate::data::decimal::{Decimal, Rounding};
 use crate::data::value::Value;
 use crate::error::EvaluationError;
 
-const SAME: &str = "(INT) -> INT; (BIGINT) -> BIGINT; (DECIMAL) -> DECIMAL; (DOUBLE) -> DOUBLE";
-const MOST: &str = "(INT...) -> INT; (BIGINT...) -> BIGINT; (DECIMAL...) -> DECIMAL; (DOUBLE...) -> DOUBLE; \
+const SAME_TYPE: &str = "(INT) -> INT; (BIGINT) -> BIGINT; (DECIMAL) -> DECIMAL; (DOUBLE) -> DOUBLE";
+const COMPARABLE_LIST: &str = "(INT...) -> INT; (BIGINT...) -> BIGINT; (DECIMAL...) -> DECIMAL; (DOUBLE...) -> DOUBLE; \
     (STRING...) -> STRING; (BYTES...) -> BYTES; (DATE...) -> DATE; (TIME...) -> TIME; (TIMESTAMP...) -> TIMESTAMP; \
     (BOOLEAN...) -> BOOLEAN";
 const ROUNDING: &str = "(INT) -> INT; (BIGINT) -> BIGINT; (DOUBLE) -> BIGINT; (DOUBLE, INT) -> DOUBLE; \
@@ -40,7 +40,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     real!("SQRT", "The square root.", f64::sqrt),
     real!("TAN", "The tangent.", f64::tan),
     real!("TANH", "The hyperbolic tangent.", f64::tanh),
-    f("ABS", SAME, "The absolute value.", |call| {
+    f("ABS", SAME_TYPE, "The absolute value.", |call| {
         Ok(match &call.arguments[0] {
             Value::Integer(number) => {
                 Value::Integer(number.checked_abs().ok_or_else(|| crate::budget::overflow(false))?)
@@ -56,19 +56,23 @@ pub(super) const FUNCTIONS: &[Function] = &[
     f("ATAN2", "(DOUBLE, DOUBLE) -> DOUBLE", "The angle of a point, given y and x.", |call| {
         Ok(Value::Double(call.f64(0).atan2(call.f64(1))))
     }),
-    f("CEIL", SAME, "Rounds up to an integer.", |call| Ok(whole(call, f64::ceil, Rounding::Ceiling))),
-    f("FLOOR", SAME, "Rounds down to an integer.", |call| Ok(whole(call, f64::floor, Rounding::Floor))),
+    f("CEIL", SAME_TYPE, "Rounds up to an integer.", |call| {
+        Ok(round_to_integer(call, f64::ceil, Rounding::Ceiling))
+    }),
+    f("FLOOR", SAME_TYPE, "Rounds down to an integer.", |call| {
+        Ok(round_to_integer(call, f64::floor, Rounding::Floor))
+    }),
     n(
         "GEO_DISTANCE",
         "(DOUBLE, DOUBLE, DOUBLE, DOUBLE) -> DOUBLE; (DOUBLE, DOUBLE, DOUBLE, DOUBLE, STRING) -> DOUBLE",
         "The great-circle distance between two latitude-longitude pairs, in KM or MILES.",
         geo_distance,
     ),
-    n("GREATEST", MOST, "The greatest of the arguments.", |call| {
-        Ok(known(call).max().cloned().unwrap_or_default())
+    n("GREATEST", COMPARABLE_LIST, "The greatest of the arguments.", |call| {
+        Ok(non_null_arguments(call).max().cloned().unwrap_or_default())
     }),
-    n("LEAST", MOST, "The least of the arguments.", |call| {
-        Ok(known(call).min().cloned().unwrap_or_default())
+    n("LEAST", COMPARABLE_LIST, "The least of the arguments.", |call| {
+        Ok(non_null_arguments(call).min().cloned().unwrap_or_default())
     }),
     f(
         "LOG",
@@ -104,11 +108,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
 const ROUND: Evaluate = |call| rounded(call, Rounding::HalfCeiling);
 const TRUNC: Evaluate = |call| rounded(call, Rounding::Down);
 
-fn known<'a>(call: &Call<'a>) -> impl Iterator<Item = &'a Value> {
+fn non_null_arguments<'a>(call: &Call<'a>) -> impl Iterator<Item = &'a Value> {
     call.arguments.iter().filter(|value| !value.is_null())
 }
 
-fn whole(call: &Call<'_>, real: fn(f64) -> f64, rounding: Rounding) -> Value {
+fn round_to_integer(call: &Call<'_>, real: fn(f64) -> f64, rounding: Rounding) -> Value {
     match &call.arguments[0] {
         Value::Double(number) => Value::Double(real(*number)),
         Value::Decimal(number) => Value::decimal(number.rounded(0, rounding)),
@@ -141,6 +145,7 @@ fn geo_distance(call: &Call<'_>) -> Result<Value, EvaluationError> {
     if call.arguments[..4].iter().any(Value::is_null) {
         return Ok(Value::Null);
     }
+
     let radius = match if call.has(4) { call.text(4).trim() } else { "" }.to_uppercase().as_str() {
         "" | "KM" | "KILOMETER" | "KILOMETERS" | "KILOMETRE" | "KILOMETRES" => 6371.0,
         "MI" | "MILE" | "MILES" => 3959.0,
@@ -150,13 +155,15 @@ fn geo_distance(call: &Call<'_>) -> Result<Value, EvaluationError> {
             )));
         }
     };
+
     let [lat1, lon1, lat2, lon2] = [0, 1, 2, 3].map(|place| call.f64(place));
     if lat1.abs() > 90.0 || lat2.abs() > 90.0 || lon1.abs() > 180.0 || lon2.abs() > 180.0 {
         return Err(EvaluationError::new(
             "valid latitude values for GeoDistance function are in the range of -90 to 90, longitudes of -180 to 180",
         ));
     }
-    // Rounds like ksqlDB, which `to_radians` does not.
+
+    // This formula has the same rounding errors as ksqlDB's, which `to_radians` does not.
     let radians = |degrees: f64| degrees / 180.0 * std::f64::consts::PI;
     let (dlat, dlon) = (radians(lat2 - lat1), radians(lon2 - lon1));
     let a =

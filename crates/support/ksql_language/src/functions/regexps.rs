@@ -45,14 +45,15 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ),
 ];
 
-/// Each search can scan the rest of the text. The matches end early if the row runs out of time, which fails it.
+/// Returns the matches within the row's time limit. Each search can scan the rest of the text, and spends steps for
+/// that. If the row runs out of time, the matches end early and the row fails.
 fn matches<'a>(regex: &'a Regex, text: &'a str) -> impl Iterator<Item = Result<Groups, RegexError>> + 'a {
     let mut matches = regex.matches(text);
     let in_time = std::iter::from_fn(move || budget::in_time(|| matches.next())?);
     in_time.take_while(|_| budget::spend(budget::CALL_STEPS + text.len()).is_ok())
 }
 
-/// A group of each of the first matches; `None` if the pattern has no such group.
+/// Returns the requested capture group of the first `limit` matches, or `None` if the pattern has no such group.
 fn extract(call: &Call<'_>, limit: usize) -> Result<Option<Vec<Value>>, EvaluationError> {
     let (text, group) = (call.text(1), if call.has(2) { call.i64(2) as usize } else { 0 });
     let mut bytes = 0;
@@ -62,6 +63,7 @@ fn extract(call: &Call<'_>, limit: usize) -> Result<Option<Vec<Value>>, Evaluati
         budget::reserve(bytes)?;
         Ok(Some(range.clone().map_or(Value::Null, |range| Value::text(&text[range]))))
     };
+
     matches(&*regex(call.text(0))?, text)
         .take(limit)
         .map(|found| pick(found.map_err(|error| error.to_string())?))
@@ -81,6 +83,7 @@ fn split(call: &Call<'_>) -> Result<Value, EvaluationError> {
         }
     }
     pieces.push(&text[start..]);
+
     while pieces.len() > 1 && pieces.last() == Some(&"") && regex.is_match("") {
         pieces.pop();
     }
@@ -99,6 +102,7 @@ pub(super) fn regex(pattern: &str) -> Result<Rc<Regex>, EvaluationError> {
         if let Some(regex) = known.get(pattern) {
             return Ok(regex.clone());
         }
+
         budget::reserve(pattern.len().saturating_mul(COMPILED_BYTES))?;
         let regex = Regex::new(pattern)
             .map(Rc::new)

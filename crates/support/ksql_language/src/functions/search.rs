@@ -1,6 +1,6 @@
 //! Substring search in linear time (Knuth-Morris-Pratt), including overlapping occurrences.
 
-/// The start of each occurrence of `wanted`, in order. An empty one occurs before each item.
+/// Returns the start of each occurrence of `wanted`, in order. An empty `wanted` occurs before each item.
 pub(super) fn occurrences<T: PartialEq>(
     items: impl Iterator<Item = T>,
     wanted: &[T],
@@ -16,6 +16,7 @@ pub(super) fn occurrences<T: PartialEq>(
     for end in 1..wanted.len() {
         borders[end] = advance(&borders, borders[end - 1] as usize, &wanted[end]) as u32;
     }
+
     let mut matched = 0;
     items.enumerate().filter_map(move |(index, item)| {
         matched = advance(&borders, matched, &item);

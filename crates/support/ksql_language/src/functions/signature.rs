@@ -10,6 +10,7 @@ use crate::data::cast::widen;
 use crate::data::types::{SqlType, shown};
 use crate::error::{Error, Result};
 
+/// The type of a parameter or a result in a signature.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Pattern {
     Exactly(SqlType),
@@ -21,7 +22,7 @@ pub enum Pattern {
     Any(char),
     Array(Box<Pattern>),
     Map(Box<Pattern>, Box<Pattern>),
-    /// `DAYS`
+    /// A time unit, such as `DAYS`.
     Unit,
     /// A struct of a key K and a value V. Only valid as a result.
     Entry(Box<Pattern>),
@@ -38,12 +39,13 @@ pub struct Signature {
 /// Parses built-in signatures, which must be well-formed.
 pub fn parse(text: &str) -> Vec<Signature> {
     text.split(';')
-        .map(|one| {
-            let (parameters, result) = one.split_once("->").expect("a signature has a result");
+        .map(|signature| {
+            let (parameters, result) = signature.split_once("->").expect("a signature has a result");
             let parameters = parameters.trim().trim_start_matches('(').trim_end_matches(')');
             let repeats = parameters.ends_with("...");
             let parameters = split(parameters.trim_end_matches("..."));
-            let parameters = parameters.into_iter().filter(|one| !one.is_empty()).map(pattern).collect();
+            let parameters =
+                parameters.into_iter().filter(|parameter| !parameter.is_empty()).map(pattern).collect();
             Signature { parameters, repeats, result: pattern(result.trim()) }
         })
         .collect()
@@ -175,6 +177,7 @@ pub fn resolve(name: &str, signatures: &[Signature], arguments: &[Option<SqlType
         if !fits {
             continue;
         }
+
         let pattern = |place: usize| &signature.parameters[place.min(count.saturating_sub(1))];
         let mut bound = Bound::new();
         let distances = arguments.iter().enumerate().map(|(place, kind)| {
@@ -182,9 +185,11 @@ pub fn resolve(name: &str, signatures: &[Signature], arguments: &[Option<SqlType
             distance(pattern(place), kind.as_ref(), &mut bound).map(|distance| (distance, repeated))
         });
         let Some(distances) = distances.collect::<Option<Vec<_>>>() else { continue };
-        // Arguments of one list that would have to be widened to different types fit several signatures equally well.
+
+        // If the arguments of a variadic list must be widened, the list may fit several signatures equally well.
         let widened = |(distance, repeated): &&(u32, u32)| *repeated == 1 && *distance > 0;
         let mixes = signature.repeats && distances.iter().filter(widened).count() > 0;
+
         let total: u32 = distances.iter().map(|(distance, _)| distance).sum();
         let parameters = (0..arguments.len()).map(|place| build(pattern(place), &bound, arguments)).collect();
         let Some(result) = build(&signature.result, &bound, arguments) else {
@@ -196,15 +201,17 @@ pub fn resolve(name: &str, signatures: &[Signature], arguments: &[Option<SqlType
             is_ambiguous = true;
             continue;
         }
+
         if best.as_ref().is_none_or(|(known, _)| total < *known) {
             best = Some((total, (parameters, result)));
         }
     }
-    // A list of nulls alone has no type.
+
+    // Untyped NULLs alone cannot choose between variadic overloads.
     let is_untyped = signatures.len() > 1 && !arguments.is_empty() && arguments.iter().all(Option::is_none);
     let kinds = || arguments.iter().map(|kind| shown(kind.as_ref())).collect::<Vec<_>>().join(", ");
     match best {
-        Some((_, fit)) if !(is_untyped && signatures.iter().any(|one| one.repeats)) => Ok(fit),
+        Some((_, fit)) if !(is_untyped && signatures.iter().any(|signature| signature.repeats)) => Ok(fit),
         _ if is_ambiguous || is_untyped => Err(Error::statement(format!(
             "Function '{name}' cannot be resolved due to ambiguous method parameters ({}). Use CAST to choose one.",
             kinds()
@@ -218,9 +225,9 @@ mod tests {
     use super::*;
 
     fn check(signatures: &str, arguments: &str, expect: &str) {
-        let one = |text: &str| (text != "null").then(|| crate::syntax::parser::kind(text).unwrap());
+        let parse_kind = |text: &str| (text != "null").then(|| crate::syntax::parser::kind(text).unwrap());
         let arguments: Vec<_> =
-            split(arguments).into_iter().filter(|text| !text.is_empty()).map(one).collect();
+            split(arguments).into_iter().filter(|text| !text.is_empty()).map(parse_kind).collect();
         let found = resolve("F", &parse(signatures), &arguments);
         assert_eq!(found.map_or_else(|_| "refused".to_owned(), |(_, result)| result.to_string()), expect);
     }

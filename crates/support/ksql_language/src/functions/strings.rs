@@ -223,7 +223,7 @@ fn to_bytes(text: &str, encoding: &str, lenient: bool) -> Result<Vec<u8>, Evalua
                 let quoted = digits.strip_prefix(['X', 'x']).and_then(|rest| rest.strip_prefix('\''));
                 digits = quoted.and_then(|rest| rest.strip_suffix('\'')).unwrap_or(digits);
             }
-            // Only a number can lack its first digit.
+            // An odd number of digits is accepted only after `0x`, where a leading zero may be omitted.
             let padded = match digits.len() % 2 {
                 1 if text.starts_with("0x") => format!("0{digits}"),
                 1 => return Err(EvaluationError::new(format!("invalid hex: {text}"))),
@@ -272,7 +272,7 @@ fn number_bytes<const N: usize>(call: &Call<'_>) -> Result<[u8; N], EvaluationEr
 
 fn chr(call: &Call<'_>) -> Result<Value, EvaluationError> {
     let code = match &call.arguments[0] {
-        // Two escapes are a pair that makes one character.
+        // The text is a series of `\uXXXX` escapes in UTF-16, so a surrogate pair makes one character.
         Value::String(text) => {
             let unit = |digits: &str| {
                 u16::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 4 && !digits.starts_with('+'))
@@ -296,6 +296,7 @@ fn replace(call: &Call<'_>) -> Result<Value, EvaluationError> {
     Ok(Value::text(text.replace(old, new)))
 }
 
+/// Joins the arguments from the index `from` on, and skips nulls.
 fn joined(call: &Call<'_>, from: usize, separator: &[u8]) -> Result<Value, EvaluationError> {
     let parts: Vec<&[u8]> = call.arguments[from..]
         .iter()
@@ -305,6 +306,7 @@ fn joined(call: &Call<'_>, from: usize, separator: &[u8]) -> Result<Value, Evalu
             _ => None,
         })
         .collect();
+
     let separators = parts.len().saturating_sub(1) * separator.len();
     budget::reserve(separators + parts.iter().map(|part| part.len()).sum::<usize>())?;
     let bytes = parts.join(separator);
@@ -320,14 +322,16 @@ fn instr(call: &Call<'_>) -> Result<Value, EvaluationError> {
         Some(_) => return Ok(Value::Null),
         None => {}
     }
+
     let wanted: Vec<char> = call.text(1).chars().collect();
     let position = if call.has(2) { call.i64(2) } else { 1 };
     let Ok(skipped) = usize::try_from(if call.has(3) { call.i64(3) - 1 } else { 0 }) else {
         return Ok(Value::Integer(0));
     };
+
     let starts = || occurrences(call.text(0).chars(), &wanted).map(|start| start as i64);
     let found = if position < 0 {
-        // A match ends at the position or before it.
+        // A negative position searches backwards, among the matches that end at or before it.
         let last = call.text(0).chars().count() as i64 + position + 1 - wanted.len().max(1) as i64;
         let count = starts().take_while(|start| *start <= last).count();
         count.checked_sub(skipped + 1).and_then(|index| starts().nth(index))
@@ -337,7 +341,7 @@ fn instr(call: &Call<'_>) -> Result<Value, EvaluationError> {
     Ok(Value::Integer(found.map_or(0, |start| start as i32 + 1)))
 }
 
-/// Far more than a record holds.
+/// The greatest length that LPAD and RPAD accept. It is far more than a record holds.
 const PADDED_MAX: i64 = 16 << 20;
 
 fn padded(call: &Call<'_>, left: bool) -> Result<Value, EvaluationError> {
@@ -353,21 +357,25 @@ fn padded(call: &Call<'_>, left: bool) -> Result<Value, EvaluationError> {
             subject.into_iter().chain(missing).collect()
         })
     }
+
     if call.i64(1) > PADDED_MAX {
         return Err(EvaluationError::new(format!("the length is more than {PADDED_MAX}")));
     }
     budget::reserve(call.i64(1).max(0) as usize)?;
+
     if let Value::Bytes(subject) = &call.arguments[0] {
         let bytes = pad(subject.to_vec(), call.i64(1), call.bytes(2), left);
         return Ok(bytes.map_or(Value::Null, |bytes| Value::Bytes(bytes.into())));
     }
+
     let padding: Vec<char> = call.text(2).chars().collect();
     let text = pad(call.text(0).chars().collect(), call.i64(1), &padding, left);
     Ok(text.map_or(Value::Null, |text| Value::text(text.into_iter().collect::<String>())))
 }
 
-/// Masks the characters that `is_masked` selects. The masks for upper case, lower case, digits and other
-/// characters are optional arguments; null keeps the character.
+/// Masks the characters that `is_masked` selects, given the index of each and the length of the text. The masks for
+/// upper case, lower case, digits and other characters are optional arguments that start at the index `masks`. A null
+/// mask keeps the character.
 fn masked(
     call: &Call<'_>,
     masks: usize,
@@ -377,13 +385,15 @@ fn masked(
     if call.arguments[1..masks].iter().any(|count| count.as_i64().is_none_or(|count| count < 0)) {
         return Err(EvaluationError::new("the number of characters is null or negative"));
     }
+
     let mask = |kind: usize, default: char| match call.arguments.get(masks + kind).map(Value::as_str) {
         None => Ok(Some(default)),
         Some(given) => given.map(str::parse).transpose().map_err(|_| "a mask must be one character"),
     };
     let masks = [mask(0, 'X')?, mask(1, 'x')?, mask(2, 'n')?, mask(3, '-')?];
+
     let length = text.chars().count() as i64;
-    let one = |(place, c): (usize, char)| {
+    let mask_character = |(place, c): (usize, char)| {
         let kind = if c.is_uppercase() {
             0
         } else if c.is_lowercase() {
@@ -395,7 +405,7 @@ fn masked(
         };
         if is_masked(place as i64, length) { masks[kind].unwrap_or(c) } else { c }
     };
-    Ok(Value::text(text.chars().enumerate().map(one).collect::<String>()))
+    Ok(Value::text(text.chars().enumerate().map(mask_character).collect::<String>()))
 }
 
 fn split(call: &Call<'_>) -> Result<Value, EvaluationError> {
@@ -404,6 +414,7 @@ fn split(call: &Call<'_>) -> Result<Value, EvaluationError> {
         if separator.is_empty() && !bytes.is_empty() {
             return pieces(bytes.iter().map(|byte| Ok(Value::Bytes(Bytes::copy_from_slice(&[*byte])))));
         }
+
         let (mut parts, mut start) = (Vec::new(), 0);
         for at in occurrences(bytes.iter().copied(), separator) {
             if at >= start {
@@ -415,6 +426,7 @@ fn split(call: &Call<'_>) -> Result<Value, EvaluationError> {
         parts.push(Value::Bytes(bytes.slice(start..)));
         return Ok(super::array(parts));
     }
+
     if call.text(0).is_empty() {
         return text_array([""]);
     }
@@ -435,6 +447,7 @@ fn substring(call: &Call<'_>) -> Result<Value, EvaluationError> {
         let end = if call.has(2) { start.saturating_add(call.i64(2).max(0)).min(length) } else { length };
         start as usize..end as usize
     };
+
     if let Value::Bytes(bytes) = &call.arguments[0] {
         return Ok(Value::Bytes(bytes.slice(range(bytes.len()))));
     }

@@ -11,7 +11,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         decode(call.text(0)).map(Value::text)
     }),
     f("URL_ENCODE_PARAM", "(STRING) -> STRING", "URL-encodes a string.", |call| {
-        // Java's URLEncoder.
+        // Encodes the same characters as Java's URLEncoder.
         const RESERVED: &AsciiSet =
             &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'*').remove(b'_').remove(b' ');
         Ok(Value::text(utf8_percent_encode(call.text(0), RESERVED).to_string().replace(' ', "+")))
@@ -54,7 +54,7 @@ fn part(call: &Call<'_>, choose: for<'a> fn(Url<'a>) -> Option<&'a str>) -> Resu
     choose(url).map_or(Ok(Value::Null), |part| decode(&part.replace('+', "%2B")).map(Value::text))
 }
 
-/// The parts of RFC 3986.
+/// The components of a URL, as RFC 3986 defines them.
 struct Url<'a> {
     scheme: Option<&'a str>,
     host: Option<&'a str>,
@@ -69,10 +69,12 @@ impl<'a> Url<'a> {
         if text.contains(|c: char| c.is_whitespace() || "<>\"{}|\\^`".contains(c)) {
             return Err(EvaluationError::new(format!("URL input has invalid syntax: {text}")));
         }
+
         let cut =
             |text: &'a str, mark: char| text.split_once(mark).map_or((text, None), |(a, b)| (a, Some(b)));
         let (rest, fragment) = cut(text, '#');
         let (rest, query) = cut(rest, '?');
+
         let is_scheme = |text: &str| {
             text.starts_with(|c: char| c.is_ascii_alphabetic())
                 && text.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
@@ -81,6 +83,7 @@ impl<'a> Url<'a> {
             Some((scheme, rest)) if is_scheme(scheme) => (Some(scheme), rest),
             _ => (None, rest),
         };
+
         let (authority, path) = match rest.strip_prefix("//") {
             Some(rest) => {
                 let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -88,15 +91,17 @@ impl<'a> Url<'a> {
             }
             None => (None, rest),
         };
-        let place =
-            authority.map(|authority| authority.rsplit_once('@').map_or(authority, |(_, place)| place));
-        let (host, port) = match place {
+
+        let host_and_port = authority.map(|authority| {
+            authority.rsplit_once('@').map_or(authority, |(_, host_and_port)| host_and_port)
+        });
+        let (host, port) = match host_and_port {
             None => (None, None),
-            Some(place) => match place.rsplit_once(':') {
+            Some(host_and_port) => match host_and_port.rsplit_once(':') {
                 Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => {
                     (Some(host), Some(port))
                 }
-                _ => (Some(place), None),
+                _ => (Some(host_and_port), None),
             },
         };
         Ok(Self { scheme, host: host.filter(|host| !host.is_empty()), port, path, query, fragment })

@@ -14,7 +14,7 @@ pub struct FieldPath {
 }
 
 impl FieldPath {
-    /// Text that is not a path is the name of a top-level field.
+    /// Parses a path. Text that is not a valid path is taken as the name of a top-level field.
     pub fn parse(text: &str) -> Self {
         let steps = match expression_with_paths(text).ok().and_then(|path| column(&path, &[])) {
             Some(Column::Value(steps)) => Some(steps),

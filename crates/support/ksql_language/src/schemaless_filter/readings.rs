@@ -16,17 +16,18 @@ pub(super) enum Reading {
     Time(Clock),
     /// Text that may be a time.
     TimeOrText,
-    /// Milliseconds since the epoch.
+    /// Milliseconds since the epoch, which are compared with a time.
     Millis,
+    /// Text that is compared as a number if it is one.
     Number,
     /// Text that is ordered against a quoted number with this many digits before the point.
     Digits(usize),
-    /// A field that is compared with words, and so must be no object, nor a time if the order counts.
-    Words {
-        is_ordered: bool,
-    },
+    /// A field that is compared with ordinary text. The field must not be an object, and in an ordering comparison not
+    /// a time either.
+    Words { is_ordered: bool },
 }
 
+/// Whether a time has a date.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Clock {
     Instant,
@@ -42,7 +43,7 @@ fn instant(text: &str, zone: &Zone) -> Option<i64> {
     Some(if has_zone { millis } else { zone.at_local(millis) })
 }
 
-/// Returns the one spelling of a time, in which the order of texts is that of times.
+/// Returns the canonical form of a time. Canonical forms sort as text in the order of their times.
 fn canonical(text: &str, zone: &Zone) -> Option<(Clock, String)> {
     let (clock, millis) = match text.as_bytes() {
         [_, _, _, _, b'-', _, _, b'-', ..] => (Clock::Instant, instant(text, zone)?),
@@ -52,7 +53,8 @@ fn canonical(text: &str, zone: &Zone) -> Option<(Clock, String)> {
     Some((clock, format!("{}{:06}", show_timestamp(millis), nanos_of_milli(text)?)))
 }
 
-/// The digits before the point of a number, or zero if it is negative. Only numbers of one width are in order as text.
+/// Returns the number of digits before the point, zero for a negative number, or `None` if the text is not a number.
+/// Numbers sort correctly as text only if they have the same width.
 fn width(text: &str) -> Option<usize> {
     text.parse::<f64>().is_ok_and(f64::is_finite).then(|| text.bytes().take_while(u8::is_ascii_digit).count())
 }
@@ -67,33 +69,37 @@ impl Reading {
         let text = |text: String| ((Scalar::String, false), Value::text(text));
         Ok(match (self, value) {
             (Self::Millis, Value::Bigint(millis)) => text(show_timestamp(*millis) + "000000"),
-            (Self::Time(clock), Value::String(own)) => match canonical(own, zone) {
+            (Self::Time(clock), Value::String(field)) => match canonical(field, zone) {
                 Some((found, time)) if found == clock => text(time),
                 _ => {
                     return Err(EvaluationError::new(format!(
-                        "'{own:.60}' cannot be compared with the time in the condition"
+                        "'{field:.60}' cannot be compared with the time in the condition"
                     )));
                 }
             },
-            (Self::TimeOrText, Value::String(own)) if let Some((_, time)) = canonical(own, zone) => {
+            (Self::TimeOrText, Value::String(field)) if let Some((_, time)) = canonical(field, zone) => {
                 text(time)
             }
-            (Self::Number, Value::String(own)) if own.parse::<f64>().is_ok_and(f64::is_finite) => typed(own)?,
-            (Self::Digits(digits), Value::String(own))
-                if width(own).is_some_and(|own| own != digits || own == 0) =>
+            (Self::Number, Value::String(field)) if field.parse::<f64>().is_ok_and(f64::is_finite) => {
+                typed(field)?
+            }
+            (Self::Digits(digits), Value::String(field))
+                if width(field).is_some_and(|width| width != digits || width == 0) =>
             {
                 return Err(EvaluationError::new(format!(
-                    "'{own:.60}' would be ordered as text; compare CAST(… AS DOUBLE) with a number without quotes"
+                    "'{field:.60}' would be ordered as text; compare CAST(… AS DOUBLE) with a number without quotes"
                 )));
             }
             (Self::Digits(_), _) => return Self::Words { is_ordered: true }.apply(shape, value, zone),
-            (Self::Words { is_ordered: true }, Value::String(own)) if canonical(own, zone).is_some() => {
+            (Self::Words { is_ordered: true }, Value::String(field)) if canonical(field, zone).is_some() => {
                 return Err(EvaluationError::new(format!(
-                    "'{own}' is a time; write the other one like '2026-01-31 09:00' or '09:00'"
+                    "'{field}' is a time; write the other one like '2026-01-31 09:00' or '09:00'"
                 )));
             }
-            (Self::Words { .. }, Value::String(own)) if own.starts_with("{\"") => {
-                return Err(EvaluationError::new(format!("{own:.60} is an object; choose a member with ->")));
+            (Self::Words { .. }, Value::String(field)) if field.starts_with("{\"") => {
+                return Err(EvaluationError::new(format!(
+                    "{field:.60} is an object; choose a member with ->"
+                )));
             }
             (Self::Number, Value::Null) => typed("null")?,
             _ => (shape, value.clone()),
@@ -101,37 +107,42 @@ impl Reading {
     }
 }
 
-/// Gives the operands of each comparison the reading that the other operands call for.
+/// Rewrites each comparison so that its columns are converted to suit its other operands. The converted columns are
+/// added to `columns`.
 pub(super) fn add(condition: &Expression, columns: &mut Vec<Column>, zone: &Zone) -> Result<Expression> {
     condition.rewrite(&mut |part| {
         if !matches!(part, Expression::Compare(..) | Expression::Between(..) | Expression::In(..)) {
             return Ok(None);
         }
+
         let operands = part.parts();
         let is_equality = matches!(
             part,
             Expression::In(..) | Expression::Compare(Comparison::Equal | Comparison::NotEqual, ..)
         );
         let literals: Vec<_> =
-            operands.into_iter().filter(|one| !matches!(one, Expression::Slot(_))).collect();
-        let clock = literals.iter().find_map(|one| {
-            if let Expression::String(text) = one { Some(canonical(text, zone)?.0) } else { None }
+            operands.into_iter().filter(|operand| !matches!(operand, Expression::Slot(_))).collect();
+        let clock = literals.iter().find_map(|literal| {
+            if let Expression::String(text) = literal { Some(canonical(text, zone)?.0) } else { None }
         });
-        let are_texts = literals.iter().all(|one| matches!(one, Expression::String(_)));
+        let are_texts = literals.iter().all(|literal| matches!(literal, Expression::String(_)));
         let digits = literals
             .iter()
-            .filter_map(|one| if let Expression::String(text) = one { width(text) } else { None })
+            .filter_map(|literal| if let Expression::String(text) = literal { width(text) } else { None })
             .reduce(|a, b| if a == b { a } else { 0 });
-        let has_seconds = literals.iter().any(|one| matches!(one, Expression::Integer(1_000_000_000..)));
+        let has_seconds =
+            literals.iter().any(|literal| matches!(literal, Expression::Integer(1_000_000_000..)));
+
+        // Choose the conversion from the operands that are not columns.
         let reading = match clock.filter(|_| are_texts) {
             Some(clock) if !is_equality => Reading::Time(clock),
             Some(_) => Reading::TimeOrText,
             None if !is_equality && let Some(digits) = digits => Reading::Digits(digits),
             None if literals.is_empty() => Reading::TimeOrText,
-            None if literals.iter().all(|one| is_number(one)) => Reading::Number,
+            None if literals.iter().all(|literal| is_number(literal)) => Reading::Number,
             None if literals
                 .iter()
-                .all(|one| matches!(one, Expression::String(text) if !text.starts_with('{'))) =>
+                .all(|literal| matches!(literal, Expression::String(text) if !text.starts_with('{'))) =>
             {
                 Reading::Words { is_ordered: !is_equality }
             }
@@ -140,6 +151,8 @@ pub(super) fn add(condition: &Expression, columns: &mut Vec<Column>, zone: &Zone
             }
             None => return Ok(None),
         };
+
+        // Put literal times into canonical form, and replace the columns by converted ones.
         let converted = part.rewrite(&mut |operand| {
             Ok(match operand {
                 Expression::String(text) => canonical(text, zone).map(|(_, time)| Expression::String(time)),
@@ -176,7 +189,8 @@ fn is_instant(operand: &Expression, columns: &[Column]) -> bool {
     }
 }
 
-/// Converts the times of a comparison that SQL evaluates with its own timestamps, which are in UTC.
+/// Converts the literal times in a comparison from `zone` to UTC, because they are compared with SQL timestamps, which
+/// are in UTC.
 fn literals_in_utc(comparison: &Expression, zone: &Zone) -> Result<Expression> {
     comparison.rewrite(&mut |part| {
         Ok(match part {

@@ -9,7 +9,7 @@ use crate::error::did_you_mean;
 
 const EXAMPLES_MAX: usize = 8;
 const EXAMPLE_BYTES_MAX: usize = 16 << 10;
-/// What other tools call the parts of a record.
+/// The names that other tools give to the parts of a record, each with the pseudocolumn that is meant.
 const RECORD_PARTS: [(&str, &str); 5] = [
     ("KEY", "ROWKEY"),
     ("VALUE", "ROWVALUE"),
@@ -22,12 +22,13 @@ impl Predicate {
     /// A field of the condition that no tested record has had.
     pub fn unseen_field(&self) -> Option<String> {
         let name = spell(self.unseen_path()?);
-        // The parser has turned names into upper case.
+        // The parser has turned names into upper case, so the user's spelling is taken from the text.
         let start = self.text.to_ascii_uppercase().find(&name.to_ascii_uppercase());
         Some(start.map_or(name.clone(), |start| self.text[start..start + name.len()].to_owned()))
     }
 
-    /// Returns a sentence after a space about what was meant in place of [`Self::unseen_field`], or nothing.
+    /// Suggests what was meant in place of [`Self::unseen_field`]. Returns a sentence with a leading space, or an
+    /// empty string.
     #[doc(hidden)]
     pub fn unseen_field_advice(&self) -> String {
         let Some(path) = self.unseen_path() else { return String::new() };
@@ -35,6 +36,8 @@ impl Predicate {
         if let Some((_, column)) = RECORD_PARTS.iter().find(|(name, _)| *name == wanted) {
             return format!(" Did you mean {column}?");
         }
+
+        // Look in the example records for the same name at another path.
         let mut known = Vec::new();
         for example in self.examples.iter().filter_map(|text| serde_json::from_str(text).ok()) {
             collect_paths(&example, &mut Vec::new(), &mut known);
@@ -44,6 +47,8 @@ impl Predicate {
         if let Some(nearest) = same_names.or_else(same_last_name) {
             return format!(" Did you mean {}?", spell(nearest));
         }
+
+        // Otherwise the name may be misspelled, or be text that lacks its quotes.
         let spellings: Vec<_> = known.iter().map(|other| spell(other)).collect();
         let similar = did_you_mean(&wanted, spellings.iter().map(String::as_str));
         let follows_operator = |(start, _)| {
@@ -80,7 +85,7 @@ fn names(path: &[Step]) -> Vec<String> {
     path.iter().filter_map(name).collect()
 }
 
-/// Writes a path as a condition must.
+/// Writes a path in the syntax of a condition.
 fn spell(path: &[Step]) -> String {
     let mut text = String::new();
     for step in path {
@@ -99,7 +104,8 @@ fn is_plain(name: &str) -> bool {
     is_word && name.starts_with(|first: char| !first.is_numeric())
 }
 
-/// Adds the path of each field below `path`. The first item stands for an array. The parser limits the depth.
+/// Adds the path of each field below `path` to `found`. Only the first item of an array is examined. The JSON parser
+/// has limited the depth of the recursion.
 fn collect_paths(value: &Json, path: &mut Vec<Step>, found: &mut Vec<Vec<Step>>) {
     if let Some(first) = value.as_array().and_then(|items| items.first()) {
         path.push(Step::Index(1));

@@ -167,7 +167,7 @@ pub enum Expression {
     },
     /// A position in the row. It occurs only in resolved expressions.
     Slot(usize),
-    /// `$1` while its type is being inferred. It has none, like NULL.
+    /// A parameter such as `$1`, while its type is being inferred. Like NULL, it has no type.
     Parameter(usize),
     /// `struct->field`
     Field(Box<Expression>, String),
@@ -206,7 +206,7 @@ pub enum Expression {
     Over(Box<Over>),
     /// An operator in a plan of version 1, where a comparison with null is false and integers wrap around.
     Version1(Box<Expression>),
-    /// `COUNT(*)`
+    /// The `*` in `COUNT(*)`.
     Star,
     Lambda(Vec<String>, Box<Expression>),
     Unit(Unit),
@@ -231,13 +231,13 @@ impl Expression {
             | Self::Parameter(_)
             | Self::Star
             | Self::Unit(_) => Vec::new(),
-            Self::Field(one, _)
-            | Self::Negate(one)
-            | Self::Version1(one)
-            | Self::Not(one)
-            | Self::IsNull(one)
-            | Self::Cast(one, _) => {
-                vec![one]
+            Self::Field(operand, _)
+            | Self::Negate(operand)
+            | Self::Version1(operand)
+            | Self::Not(operand)
+            | Self::IsNull(operand)
+            | Self::Cast(operand, _) => {
+                vec![operand]
             }
             Self::Lambda(_, body) => vec![body],
             Self::Subscript(a, b)
@@ -271,8 +271,9 @@ impl Expression {
         if let Some(changed) = change(self)? {
             return Ok(changed);
         }
-        let mut one = |part: &Expression| part.rewrite(change);
-        let mut boxed = |part: &Expression| one(part).map(Box::new);
+
+        let mut rewrite_part = |part: &Expression| part.rewrite(change);
+        let mut boxed = |part: &Expression| rewrite_part(part).map(Box::new);
         Ok(match self {
             Self::Field(a, name) => Self::Field(boxed(a)?, name.clone()),
             Self::Negate(a) => Self::Negate(boxed(a)?),
@@ -294,29 +295,30 @@ impl Expression {
             Self::Between(a, b, c) => Self::Between(boxed(a)?, boxed(b)?, boxed(c)?),
             Self::In(value, list) => {
                 let value = boxed(value)?;
-                Self::In(value, list.iter().map(one).collect::<Result<_, _>>()?)
+                Self::In(value, list.iter().map(rewrite_part).collect::<Result<_, _>>()?)
             }
             Self::Case { operand, whens, otherwise } => {
                 let operand = operand.as_deref().map(&mut boxed).transpose()?;
-                let otherwise_at_end = otherwise;
                 let mut changed = Vec::with_capacity(whens.len());
                 for (when, then) in whens {
                     changed.push((*boxed(when)?, *boxed(then)?));
                 }
-                let otherwise = otherwise_at_end.as_deref().map(&mut boxed).transpose()?;
+                let otherwise = otherwise.as_deref().map(&mut boxed).transpose()?;
                 Self::Case { operand, whens: changed, otherwise }
             }
             Self::Call { name, arguments, at } => {
-                let arguments = arguments.iter().map(one).collect::<Result<_, _>>()?;
+                let arguments = arguments.iter().map(rewrite_part).collect::<Result<_, _>>()?;
                 Self::Call { name: name.clone(), arguments, at: *at }
             }
-            Self::UserCall(function, arguments) => {
-                Self::UserCall(function.clone(), arguments.iter().map(one).collect::<Result<_, _>>()?)
-            }
+            Self::UserCall(function, arguments) => Self::UserCall(
+                function.clone(),
+                arguments.iter().map(rewrite_part).collect::<Result<_, _>>()?,
+            ),
             Self::Over(over) => {
-                let arguments = over.arguments.iter().map(&mut one).collect::<Result<_, _>>()?;
-                let partition_by = over.partition_by.iter().map(&mut one).collect::<Result<_, _>>()?;
-                let key = |key: &SortKey| Ok(SortKey { value: one(&key.value)?, order: key.order });
+                let arguments = over.arguments.iter().map(&mut rewrite_part).collect::<Result<_, _>>()?;
+                let partition_by =
+                    over.partition_by.iter().map(&mut rewrite_part).collect::<Result<_, _>>()?;
+                let key = |key: &SortKey| Ok(SortKey { value: rewrite_part(&key.value)?, order: key.order });
                 let order_by = over.order_by.iter().map(key).collect::<Result<_, E>>()?;
                 Self::Over(Box::new(Over {
                     name: over.name.clone(),
@@ -326,25 +328,28 @@ impl Expression {
                     ..**over
                 }))
             }
-            Self::Array(items) => Self::Array(items.iter().map(one).collect::<Result<_, _>>()?),
+            Self::Array(items) => Self::Array(items.iter().map(rewrite_part).collect::<Result<_, _>>()?),
             Self::Map(entries) => {
-                let entry = |(key, value): &(Expression, Expression)| Ok((one(key)?, one(value)?));
+                let entry =
+                    |(key, value): &(Expression, Expression)| Ok((rewrite_part(key)?, rewrite_part(value)?));
                 Self::Map(entries.iter().map(entry).collect::<Result<_, E>>()?)
             }
             Self::Struct(fields) => {
-                let field = |(name, value): &(String, Expression)| Ok((name.clone(), one(value)?));
+                let field = |(name, value): &(String, Expression)| Ok((name.clone(), rewrite_part(value)?));
                 Self::Struct(fields.iter().map(field).collect::<Result<_, E>>()?)
             }
             leaf => leaf.clone(),
         })
     }
 
-    /// Marks the operators whose results have changed since plans of version 1. State that is built on the old results needs them.
+    /// Marks the operators whose results have changed since plan version 1, so that they give the old results. The
+    /// stored state of a query of that version was built from the old results.
     pub fn with_version_1_rules(&self) -> Expression {
         let mut is_root = true;
         let Ok(changed) = self.rewrite::<std::convert::Infallible>(&mut |part| {
             Ok((!std::mem::take(&mut is_root)).then(|| part.with_version_1_rules()))
         });
+
         match changed {
             Self::Compare(..)
             | Self::Between(..)
@@ -382,7 +387,7 @@ impl Expression {
         test(self) || self.parts().into_iter().any(|part| part.any(test))
     }
 
-    /// Returns the name of a function in it that reads the clock or is random.
+    /// Returns the name of a function that the expression calls and that reads the clock or is random.
     pub fn volatile_call(&self) -> Option<&str> {
         match self {
             Self::Call { name, arguments, .. }
@@ -396,7 +401,7 @@ impl Expression {
         }
     }
 
-    /// The slots that it reads.
+    /// Returns the slots that the expression reads.
     pub fn slots(&self) -> Vec<usize> {
         match self {
             Self::Slot(slot) => vec![*slot],

@@ -17,21 +17,22 @@ pub enum Token {
     Decimal(String),
     /// A number with an exponent.
     Float(String),
-    /// `$1`
+    /// A parameter such as `$1`.
     Parameter(u16),
     Symbol(&'static str),
     End,
 }
 
+/// A token with its position in the text.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Placed {
     pub token: Token,
-    /// In bytes.
+    /// The byte offset at which the token starts.
     pub start: usize,
     pub end: usize,
 }
 
-/// Longer ones first.
+/// The operators and punctuation. Longer symbols come first, because the first match wins.
 const SYMBOLS: &[&str] = &[
     "<>", "!=", "==", "<=", ">=", "||", "->", "=>", ":=", "::", "(", ")", "[", "]", ",", ".", ";", "+", "-",
     "*", "/", "%", "=", "<", ">", "{", "}", ":",
@@ -143,6 +144,7 @@ impl Lexer<'_> {
         self.at += rest.len() - rest.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     }
 
+    /// Reads a number, or a name that begins with digits.
     fn number(&mut self) -> Token {
         let start = self.at;
         self.digits();
@@ -154,6 +156,8 @@ impl Lexer<'_> {
             self.at += 1;
             self.digits();
         }
+
+        // An `e` starts an exponent only if digits follow and end the word.
         let before = self.at;
         if self.rest().starts_with(['e', 'E']) {
             self.at += 1;
@@ -167,11 +171,13 @@ impl Lexer<'_> {
             }
             self.at = before;
         }
+
         // Names may begin with digits.
         if !has_point && self.rest().starts_with(is_word) {
             self.at = start;
             return Token::Word(self.word());
         }
+
         let text = self.sql[start..self.at].to_owned();
         if has_point { Token::Decimal(text) } else { Token::Integer(text) }
     }

@@ -38,16 +38,19 @@ pub fn statements(sql: &str) -> Result<Vec<Parsed>> {
     statements_with(sql, Vec::new())
 }
 
-/// Like [`statements`], with the values of `$1`, `$2` and so on. They never pass through the tokenizer.
+/// Like [`statements`], with the values of `$1`, `$2` and so on. The values never pass through the lexer, so they
+/// cannot inject SQL.
 pub fn statements_with(sql: &str, parameters: Vec<Expression>) -> Result<Vec<Parsed>> {
     let expansion_left = variables::EXPANSION_MAX + parameters.iter().map(text_size).sum::<usize>();
     let mut parser = Parser { parameters, expansion_left, ..Parser::new(sql)? };
+
     let mut all = Vec::new();
     loop {
         while parser.symbol(";") {}
         if parser.is_end() {
             return Ok(all);
         }
+
         let start = parser.peek().start;
         let statement = parser.statement()?;
         let end = parser.before_end;
@@ -106,7 +109,7 @@ pub fn kind(sql: &str) -> Result<crate::data::types::SqlType> {
     if parser.is_end() { Ok(kind) } else { Err(parser.unexpected("the end")) }
 }
 
-/// Columns as a schema shows them: `ID INT KEY, NAME STRING`.
+/// Parses a list of columns as a schema shows them, such as `ID INT KEY, NAME STRING`.
 pub fn elements(sql: &str) -> Result<Vec<super::statement::Element>> {
     let mut parser = Parser::new(sql)?;
     if parser.is_end() {
@@ -125,11 +128,12 @@ pub fn needs_quotes(name: &str) -> bool {
 
 pub struct Parser {
     tokens: Vec<Placed>,
+    /// The index of the next token.
     at: usize,
     /// The end offset of the previous token.
     before_end: usize,
     parameters: Vec<Expression>,
-    /// The bytes that the further uses of parameters may add.
+    /// How many more bytes the values of parameters may add to the statements.
     expansion_left: usize,
 }
 
@@ -192,6 +196,7 @@ impl Parser {
         matches!(&self.peek().token, Token::Symbol(found) if *found == symbol)
     }
 
+    /// Consumes the symbol if it comes next.
     fn symbol(&mut self, symbol: &str) -> bool {
         let found = self.is_symbol(symbol);
         if found {
@@ -224,7 +229,7 @@ impl Parser {
         if self.words(words) { Ok(()) } else { Err(self.unexpected(words)) }
     }
 
-    /// Which of these words comes next.
+    /// Consumes and returns the first of these keywords or phrases that comes next.
     fn one_of<'a>(&mut self, words: &[&'a str]) -> Option<&'a str> {
         words.iter().copied().find(|word| self.words(word))
     }

@@ -105,7 +105,7 @@ impl fmt::Display for Expression {
             Self::Version1(operator) => operator.fmt(f),
             Self::Star => f.write_str("*"),
             Self::Lambda(names, body) => match &names[..] {
-                [one] => write!(f, "{one} => {body}"),
+                [parameter] => write!(f, "{parameter} => {body}"),
                 all => write!(f, "({}) => {body}", all.join(", ")),
             },
             Self::Unit(unit) => f.write_str(unit.name()),

@@ -1,4 +1,4 @@
-//! Finds the tokens and statements of standard SQL. Its queries are parsed by the crate `standard_sql`.
+//! Finds the tokens and statements of standard SQL, without parsing them. The crate `standard_sql` parses the queries.
 
 use std::ops::Range;
 
@@ -10,6 +10,7 @@ fn word_length(text: &str) -> usize {
     text.find(|letter| !is_word_letter(letter)).unwrap_or(text.len())
 }
 
+/// Returns the length of the quoted text at the start of `text`, with its quotes, or `None` if it has no end.
 fn quoted_length(text: &[u8], has_escapes: bool) -> Option<usize> {
     let mut at = 1;
     loop {
@@ -22,6 +23,7 @@ fn quoted_length(text: &[u8], has_escapes: bool) -> Option<usize> {
     }
 }
 
+/// Returns the length of the block comment at the start of `text`, or `None` if it has no end. Comments can be nested.
 fn comment_length(text: &[u8]) -> Option<usize> {
     let (mut at, mut depth) = (2, 1);
     while depth > 0 {
@@ -34,7 +36,8 @@ fn comment_length(text: &[u8]) -> Option<usize> {
     Some(at)
 }
 
-/// Words, quoted texts, parameters and single symbols. A quote or comment without an end is one token with all that follows.
+/// Returns the ranges of the tokens: words, quoted texts, parameters and single symbols. A quote or comment without an
+/// end is one token with all that follows.
 pub fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
     let mut rest = sql;
     std::iter::from_fn(move || {
@@ -46,6 +49,7 @@ pub fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
                 _ => break,
             };
         }
+
         let (first, start) = (rest.chars().next()?, sql.len() - rest.len());
         let length = match rest.as_bytes() {
             [b'/', b'*', ..] => None,
@@ -132,9 +136,12 @@ pub(crate) fn creates_own_table(sql: &str) -> bool {
     let mut outer_words = Vec::new();
     for word in tokens(sql).map(|token| sql[token].to_lowercase()) {
         let change = i64::from(word == "(") - i64::from(word == ")");
-        outer_words.extend((depth == 0).then_some(word));
+        if depth == 0 {
+            outer_words.push(word);
+        }
         depth += change;
     }
+
     let has = |word: &str| outer_words.iter().any(|own| own == word);
     outer_words.iter().take(2).eq(["create", "table"]) && has("(") && !has("with") && !has("as")
 }

@@ -24,12 +24,13 @@ pub enum Constraint {
     None,
     Key,
     PrimaryKey,
-    /// All headers.
+    /// The column holds all headers of the record.
     Headers,
-    /// The last one of this name.
+    /// The column holds the last header with this name.
     Header(String),
 }
 
+/// The definition of a column in CREATE or ALTER.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Element {
     pub name: String,
@@ -119,7 +120,7 @@ pub enum From {
     Nothing,
 }
 
-/// In milliseconds.
+/// The kind of a window, with its durations in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WindowKind {
     Tumbling { size: i64 },
@@ -142,7 +143,7 @@ pub enum Emit {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Query {
-    /// `WITH name AS (query), …`
+    /// The common table expressions: `WITH name AS (query), …`.
     pub named: Vec<(String, Query)>,
     pub is_distinct: bool,
     pub select: Vec<SelectItem>,
@@ -160,7 +161,7 @@ pub struct Query {
 }
 
 impl Query {
-    /// What FROM and its joins name.
+    /// Returns the relations of the FROM clause and of its joins.
     pub fn relations(&self) -> impl Iterator<Item = &Relation> {
         std::iter::once(&self.from).chain(self.joins.iter().map(|join| &join.right))
     }
@@ -204,7 +205,7 @@ pub struct Create {
     pub name: String,
     pub or_replace: bool,
     pub if_not_exists: bool,
-    /// `CREATE SOURCE TABLE`: read-only.
+    /// Whether the statement has the word SOURCE, which makes the stream or table read-only.
     pub is_source: bool,
     pub elements: Vec<Element>,
     pub settings: Settings,

@@ -6,7 +6,8 @@ use super::parser::statements;
 use super::statement::Statement;
 use crate::error::{Error, Result};
 
-/// The most bytes that variables and parameters may add to a text. A variable can be defined as two copies of another.
+/// The most bytes that variables and parameters may add to a text. Without a limit, each definition could double the
+/// size of a variable.
 pub(super) const EXPANSION_MAX: usize = 2 << 20;
 
 pub(super) fn too_large() -> Error {
@@ -18,12 +19,13 @@ pub fn substitute(sql: &str, variables: &BTreeMap<String, String>) -> Result<Str
     if !sql.contains("${") {
         return Ok(sql.to_owned());
     }
-    let mut left = EXPANSION_MAX;
+
+    let mut bytes_left = EXPANSION_MAX;
     let (mut variables, mut out, mut rest) = (variables.clone(), String::new(), sql);
     while !rest.is_empty() {
         let (first, others) = rest.split_at(first_end(rest));
-        let first = replaced(first, &variables, &mut left)?;
-        match statements(&first).ok().and_then(|mut all| all.pop()).map(|one| one.statement) {
+        let first = replaced(first, &variables, &mut bytes_left)?;
+        match statements(&first).ok().and_then(|mut all| all.pop()).map(|parsed| parsed.statement) {
             Some(Statement::Define { name, value }) => drop(variables.insert(name, value)),
             Some(Statement::Undefine(name)) => drop(variables.remove(&name)),
             _ => {}
@@ -48,10 +50,10 @@ pub fn escape(statement: &str) -> String {
 
 /// Returns the end of the first statement: after the first semicolon outside quotes and comments.
 fn first_end(sql: &str) -> usize {
-    const AROUND: [(&str, &str); 5] = [("'", "'"), ("\"", "\""), ("`", "`"), ("--", "\n"), ("/*", "*/")];
+    const DELIMITERS: [(&str, &str); 5] = [("'", "'"), ("\"", "\""), ("`", "`"), ("--", "\n"), ("/*", "*/")];
     let mut rest = sql;
     while let Some(letter) = rest.chars().next() {
-        rest = match AROUND.iter().find(|(open, _)| rest.starts_with(open)) {
+        rest = match DELIMITERS.iter().find(|(open, _)| rest.starts_with(open)) {
             Some((open, close)) => rest[open.len()..].split_once(close).map_or("", |(_, behind)| behind),
             None => &rest[letter.len_utf8()..],
         };
@@ -63,7 +65,7 @@ fn first_end(sql: &str) -> usize {
 }
 
 /// Substitutes known variables and leaves others unchanged. `$${name}` is a literal `${name}`.
-fn replaced(sql: &str, variables: &BTreeMap<String, String>, left: &mut usize) -> Result<String> {
+fn replaced(sql: &str, variables: &BTreeMap<String, String>, bytes_left: &mut usize) -> Result<String> {
     let mut out = String::with_capacity(sql.len());
     let mut rest = sql;
     while let Some(at) = rest.find("${") {
@@ -76,7 +78,7 @@ fn replaced(sql: &str, variables: &BTreeMap<String, String>, left: &mut usize) -
             out.push_str(&rest[..at - 1]);
             out.push_str(&rest[at..=end]);
         } else {
-            *left = left.checked_sub(value.map_or(0, String::len)).ok_or_else(too_large)?;
+            *bytes_left = bytes_left.checked_sub(value.map_or(0, String::len)).ok_or_else(too_large)?;
             out.push_str(&rest[..at]);
             out.push_str(value.map_or(&rest[at..=end], |value| value));
         }

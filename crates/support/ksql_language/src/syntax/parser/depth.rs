@@ -1,6 +1,6 @@
 //! Rejects statements that are nested deeply enough to overflow the stack, before parsing them.
 //!
-//! Invariant: each level of a tree has a token that is counted here.
+//! Invariant: each level of a syntax tree comes from a token that is counted here.
 
 use crate::error::{Error, Result};
 use crate::syntax::lexer::{Placed, Token};
@@ -16,8 +16,9 @@ const HEIGHT_MAX: usize = 2000;
 #[derive(Default)]
 struct Level {
     is_type: bool,
-    /// The number of operators in the current list item, and the height of its deepest nested level.
+    /// The number of operators in the current list item.
     operators: usize,
+    /// The height of the deepest level that is nested in the current list item.
     inner: usize,
     /// The height of the deepest item.
     height: usize,
@@ -25,7 +26,7 @@ struct Level {
 
 pub(super) fn is_one_of(token: &Token, all: &[&str]) -> bool {
     match token {
-        Token::Word(word) => all.iter().any(|one| one.eq_ignore_ascii_case(word)),
+        Token::Word(word) => all.iter().any(|keyword| keyword.eq_ignore_ascii_case(word)),
         Token::Symbol(symbol) => all.contains(symbol),
         _ => false,
     }
@@ -36,19 +37,22 @@ pub(super) fn check(tokens: &[Placed]) -> Result<()> {
 }
 
 fn statement(tokens: &[Placed]) -> Result<()> {
-    let (mut around, mut level) = (Vec::new(), Level::default());
-    // `above` are the operators before the brackets that are open.
-    let (mut before, mut queries, mut above) = (&Token::End, 0, 0);
+    let (mut enclosing, mut level) = (Vec::new(), Level::default());
+    let mut previous = &Token::End;
+    let mut queries = 0;
+    // The total of `operators` over the levels in `enclosing`.
+    let mut enclosing_operators = 0;
+
     for Placed { token, start, .. } in tokens {
         let is = |all: &[&str]| is_one_of(token, all);
-        let is_type = is(&["<"]) && is_one_of(before, &["ARRAY", "MAP", "STRUCT"]);
+        let is_type = is(&["<"]) && is_one_of(previous, &["ARRAY", "MAP", "STRUCT"]);
         if is_type || is(&["(", "[", "CASE"]) {
             level.operators += 1;
-            above += level.operators;
-            around.push(std::mem::replace(&mut level, Level { is_type, ..Level::default() }));
+            enclosing_operators += level.operators;
+            enclosing.push(std::mem::replace(&mut level, Level { is_type, ..Level::default() }));
         } else if is(&[")", "]", "END"]) || level.is_type && is(&[">"]) {
-            let closed = std::mem::replace(&mut level, around.pop().unwrap_or_default());
-            above -= level.operators;
+            let closed = std::mem::replace(&mut level, enclosing.pop().unwrap_or_default());
+            enclosing_operators -= level.operators;
             level.inner = level.inner.max(closed.height);
         } else if is(&[",", "WHEN"]) {
             (level.operators, level.inner) = (0, 0);
@@ -58,12 +62,13 @@ fn statement(tokens: &[Placed]) -> Result<()> {
         {
             level.operators += 1;
         }
+
         level.height = level.height.max(level.operators + level.inner);
-        if around.len().max(queries) > NESTING_MAX || above + level.height > HEIGHT_MAX {
+        if enclosing.len().max(queries) > NESTING_MAX || enclosing_operators + level.height > HEIGHT_MAX {
             let most = format!("at most {NESTING_MAX} levels, and {HEIGHT_MAX} operators in an expression");
             return Err(Error::syntax(*start, format!("the expression is nested too deeply: {most}")));
         }
-        before = token;
+        previous = token;
     }
     Ok(())
 }

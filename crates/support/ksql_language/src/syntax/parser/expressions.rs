@@ -57,6 +57,7 @@ impl Parser {
                 left = Expression::Compare(*how, Box::new(left), Box::new(self.value()?));
                 continue;
             }
+
             if self.words("IS") {
                 let negated = self.words("NOT");
                 if self.words("DISTINCT FROM") {
@@ -68,16 +69,19 @@ impl Parser {
                 }
                 continue;
             }
+
             let negated = self.is_words("NOT")
                 && matches!(self.peek_after(1), Token::Word(word)
                 if ["BETWEEN", "IN", "LIKE", "ILIKE"].contains(&word.to_uppercase().as_str()));
             if negated {
                 self.advance();
             }
-            // The word is not reserved, so it can also be an alias.
+
+            // ILIKE is not reserved, so it can also be an alias.
             if self.is_words("ILIKE") && !negated && !matches!(self.peek_after(1), Token::String(_)) {
                 return Ok(left);
             }
+
             let predicate = match self.one_of(&["BETWEEN", "IN", "LIKE", "ILIKE"]) {
                 Some("BETWEEN") => {
                     let low = self.value()?;
@@ -105,6 +109,7 @@ impl Parser {
             false => text,
         };
         let (value, pattern) = (fold(value), Box::new(fold(self.value()?)));
+
         let escape = if self.words("ESCAPE") {
             let at = self.offset();
             let text = self.string("the escape character")?;
@@ -217,7 +222,7 @@ impl Parser {
         }
     }
 
-    /// `(a + b)`, or the names of a lambda: `(k, v) => …`
+    /// Parses an expression in parentheses, or a lambda with several parameters: `(k, v) => …`.
     fn parentheses(&mut self) -> Result<Expression> {
         let lambda = self.attempt(|parser| {
             parser.expect_symbol("(")?;
@@ -235,6 +240,7 @@ impl Parser {
         Ok(inside)
     }
 
+    /// Parses an expression that starts with a keyword or an unquoted name. `word` is the next token in upper case.
     fn word(&mut self, word: &str, at: usize) -> Result<Expression> {
         let follows = |symbol: &'static str| *self.peek_after(1) == Token::Symbol(symbol);
         match word {
@@ -317,17 +323,20 @@ impl Parser {
         Ok(Expression::Case { operand, whens, otherwise })
     }
 
+    /// Parses a function call. The next two tokens are its name and the opening parenthesis.
     fn call(&mut self, name: &str, at: usize) -> Result<Expression> {
         if super::RESERVED.contains(&name) && !["LEFT", "RIGHT"].contains(&name) {
             return Err(self.unexpected("an expression"));
         }
+
         self.advance();
         self.advance();
         if self.is_words("DISTINCT") && name != "COUNT" {
             return Err(Error::syntax(self.offset(), "DISTINCT is only supported in COUNT"));
         }
         let name = if self.words("DISTINCT") { "COUNT_DISTINCT" } else { name };
-        // Anywhere else, DAY or SECOND is the name of a column.
+
+        // A word such as DAY is a time unit only as the first argument of these functions. Anywhere else it names a column.
         let unit_at = UNIT_FIRST.contains(&name).then(|| self.peek().start);
         let argument = |parser: &mut Self| {
             if unit_at == Some(parser.peek().start)
@@ -340,6 +349,7 @@ impl Parser {
             }
             parser.expression()
         };
+
         let arguments = if self.is_symbol(")") {
             Vec::new()
         } else if self.symbol("*") {
@@ -348,13 +358,14 @@ impl Parser {
             self.list(argument)?
         };
         self.expect_symbol(")")?;
+
         if *self.peek_after(1) == Token::Symbol("(") && self.words("OVER") {
             return Ok(Expression::Over(Box::new(self.over(name.to_owned(), arguments, At(at))?)));
         }
         Ok(Expression::Call { name: name.to_owned(), arguments, at: At(at) })
     }
 
-    /// `column` or `source.column`
+    /// Parses `column` or `source.column`.
     fn reference(&mut self) -> Result<Expression> {
         let at = At(self.offset());
         let first = self.name("an expression")?;
@@ -367,7 +378,7 @@ impl Parser {
     }
 }
 
-/// The literal of a number, with its sign.
+/// Converts a number token to a literal. `text` is the text of the token, with its sign.
 fn number(token: &Token, text: &str, at: usize) -> Result<Expression> {
     let invalid = || Error::syntax(at, format!("Invalid numeric literal: {text}"));
     match token {

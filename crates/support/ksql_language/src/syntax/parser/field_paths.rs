@@ -1,14 +1,15 @@
 //! The paths of a condition on records without a schema: dots at any depth, and fields with reserved names.
 //!
-//! Their tokens are turned into ksqlDB's `->` and quoted names, so the grammar of statements stays as it is.
+//! The tokens of such paths are turned into ksqlDB's `->` and quoted names, so that the grammar needs no rules for
+//! them.
 
 use super::RESERVED;
 use super::depth::is_one_of;
 use crate::syntax::lexer::{Placed, Token};
 
-/// The reserved words that can stand where a field can.
+/// The reserved words that are ambiguous, because they can stand as keywords where a field can.
 const OPERATORS: &[&str] = &["AND", "AS", "BETWEEN", "CASE", "DISTINCT", "IN", "IS", "LIKE", "NOT", "OR"];
-/// What can follow a field, but none of those words.
+/// The symbols that can follow a field, but cannot follow a keyword of [`OPERATORS`].
 const AFTER_FIELD: &[&str] = &["=", "==", "<>", "!=", "<", "<=", ">", ">=", ".", "->", "["];
 
 pub(super) fn rewrite(tokens: &mut [Placed]) {
@@ -27,6 +28,7 @@ pub(super) fn rewrite(tokens: &mut [Placed]) {
     }
 }
 
+/// Whether `word` is a reserved word that is used as the name of a field, judging by the tokens around it.
 fn is_reserved_field(previous: Option<&Token>, word: &Token, next: &Token) -> bool {
     if !is_one_of(word, RESERVED) {
         return false;

@@ -24,9 +24,11 @@ impl Parser {
         } else {
             Vec::new()
         };
+
         self.expect_words("SELECT")?;
         let is_distinct = self.words("DISTINCT");
         let select = self.list(Self::select_item)?;
+
         let from = if self.is_end() || self.is_symbol(";") || self.is_symbol(")") {
             Relation { from: From::Nothing, alias: None, at: At(self.offset()) }
         } else {
@@ -37,12 +39,14 @@ impl Parser {
         while let Some(join) = self.join()? {
             joins.push(join);
         }
+
         let window = if self.words("WINDOW") { Some(self.window()?) } else { None };
         let filter = if self.words("WHERE") { Some(self.expression()?) } else { None };
         let group_by = if self.words("GROUP BY") { Some(self.grouping()?) } else { None };
         let partition_by = if self.words("PARTITION BY") { Some(self.grouping()?) } else { None };
         let having = if self.words("HAVING") { Some(self.expression()?) } else { None };
         let order_by = if self.words("ORDER BY") { self.list(Self::sort_key)? } else { Vec::new() };
+
         let emit = match self.words("EMIT") {
             false => None,
             true => match self.one_of(&["CHANGES", "FINAL"]) {
@@ -51,12 +55,15 @@ impl Parser {
                 None => return Err(self.unexpected("CHANGES or FINAL")),
             },
         };
+
+        // OFFSET may come before or after LIMIT.
         let before_limit = self.row_count("OFFSET")?;
         let limit = self.row_count("LIMIT")?;
         let offset = if before_limit.is_some() { before_limit } else { self.row_count("OFFSET")? };
         if self.is_words("UNION") {
             return Err(Error::syntax(self.offset(), "UNION is not supported"));
         }
+
         Ok(Query {
             named,
             is_distinct,
@@ -75,7 +82,7 @@ impl Parser {
         })
     }
 
-    /// The number after LIMIT or OFFSET.
+    /// Parses LIMIT or OFFSET with its number, if `clause` comes next.
     fn row_count(&mut self, clause: &str) -> Result<Option<i64>> {
         if !self.words(clause) {
             return Ok(None);
@@ -92,7 +99,7 @@ impl Parser {
         }
     }
 
-    /// Nulls sort after all values unless the query says otherwise, as in PostgreSQL.
+    /// Parses an item of ORDER BY. By default a null sorts as greater than all values, as in PostgreSQL.
     pub(super) fn sort_key(&mut self) -> Result<SortKey> {
         let value = self.expression()?;
         let is_descending = self.one_of(&["ASC", "DESC"]) == Some("DESC");
@@ -101,11 +108,12 @@ impl Parser {
         Ok(SortKey { value, order: Order { is_descending, nulls_first } })
     }
 
-    /// What follows `name(arguments) OVER`.
+    /// Parses the window definition that follows `name(arguments) OVER`.
     pub(super) fn over(&mut self, name: String, arguments: Vec<Expression>, at: At) -> Result<Over> {
         self.expect_symbol("(")?;
         let partition_by = if self.words("PARTITION BY") { self.list(Self::expression)? } else { Vec::new() };
         let order_by = if self.words("ORDER BY") { self.list(Self::sort_key)? } else { Vec::new() };
+
         let mut rows = None;
         if let Some(unit) = self.one_of(&["ROWS", "RANGE"]) {
             let (at, has_end) = (self.offset(), self.words("BETWEEN"));
@@ -124,6 +132,7 @@ impl Parser {
         Ok(Over { name, arguments, partition_by, order_by, rows, at })
     }
 
+    /// Parses a bound of a window frame as an offset from the current row. UNBOUNDED is `i64::MIN` or `i64::MAX`.
     fn frame_bound(&mut self) -> Result<i64> {
         if self.words("CURRENT ROW") {
             return Ok(0);
@@ -182,7 +191,8 @@ impl Parser {
         Ok(Relation { from, alias: self.alias()?, at })
     }
 
-    /// The names of topics often have dots or hyphens, at which an identifier ends.
+    /// Refuses an unquoted name with a dot or a hyphen, and suggests quotes. Topic names often have these characters,
+    /// at which an identifier ends.
     fn check_topic_is_quoted(&self) -> Result<()> {
         let mut parts: Vec<&str> = Vec::new();
         let mut end = self.offset();
@@ -197,6 +207,7 @@ impl Parser {
             }
             end = placed.end;
         }
+
         let is_schema = self.is_words("PUBLIC") || self.is_words("INFORMATION_SCHEMA");
         if parts.len() < 2 || is_schema && parts[1] == "." && parts.len() <= 3 {
             return Ok(());
@@ -215,6 +226,7 @@ impl Parser {
                 on: Expression::Boolean(true),
             }));
         }
+
         let kind = if self.words("INNER JOIN") || self.words("JOIN") {
             JoinKind::Inner
         } else if self.words("LEFT OUTER JOIN") || self.words("LEFT JOIN") {
@@ -226,6 +238,7 @@ impl Parser {
         } else {
             return Ok(None);
         };
+
         let right = self.relation()?;
         let within = if self.words("WITHIN") { Some(self.within()?) } else { None };
         self.expect_words("ON")?;
@@ -247,7 +260,7 @@ impl Parser {
         Ok(Within { before, after, grace })
     }
 
-    /// `5 MINUTES`, in milliseconds.
+    /// Parses a duration such as `5 MINUTES`, and returns it in milliseconds.
     pub fn duration(&mut self) -> Result<i64> {
         let number = self.integer("a length of time")?;
         let at = self.offset();
@@ -266,6 +279,7 @@ impl Parser {
         let Some(kind) = self.one_of(&kinds) else {
             return Err(self.unexpected("TUMBLING, HOPPING or SESSION"));
         };
+
         self.expect_symbol("(")?;
         let kind = match kind {
             "SESSION" => WindowKind::Session { gap: self.duration()? },
@@ -281,6 +295,7 @@ impl Parser {
                 }
             }
         };
+
         let (mut retention, mut grace) = (None, None);
         while self.symbol(",") {
             if self.words("RETENTION") {
@@ -294,7 +309,8 @@ impl Parser {
         Ok(WindowClause { kind, retention, grace })
     }
 
-    /// `a, b` or `(a, b)` or `()`
+    /// Parses the expressions of GROUP BY or PARTITION BY: `a, b` or `(a, b)` or `()`. Parentheses enclose the list
+    /// only if the clause ends after them, unlike in `(a + b) * c`.
     fn grouping(&mut self) -> Result<Vec<Expression>> {
         let set = self.attempt(|parser| {
             parser.expect_symbol("(")?;

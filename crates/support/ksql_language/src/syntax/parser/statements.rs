@@ -14,6 +14,7 @@ impl Parser {
         if self.words("LIST") || self.words("SHOW") {
             return self.show().map(Statement::Show);
         }
+
         let start = self.offset();
         let Some(verb) = self.one_of(&[
             "CREATE",
@@ -35,6 +36,7 @@ impl Parser {
         ]) else {
             return Err(self.unexpected("a statement"));
         };
+
         match verb {
             "CREATE" => self.create(),
             "DROP" => self.drop(),
@@ -91,10 +93,12 @@ impl Parser {
             self.expect_words("AS")?;
             return Ok(Statement::CreateType { name, if_not_exists, kind: self.kind()? });
         }
+
         let or_replace = self.words("OR REPLACE");
         if self.words("FUNCTION") {
             return self.function(or_replace).map(Statement::CreateFunction);
         }
+
         if self.is_words("SOURCE CONNECTOR") || self.is_words("SINK CONNECTOR") {
             let is_source = self.words("SOURCE");
             self.advance();
@@ -107,6 +111,7 @@ impl Parser {
             let settings = self.settings()?;
             return Ok(Statement::CreateConnector { is_source, name, if_not_exists, settings });
         }
+
         let is_source = self.words("SOURCE");
         let kind = self.kind_of_source()?;
         let if_not_exists = self.words("IF NOT EXISTS");
@@ -118,13 +123,14 @@ impl Parser {
         } else {
             Vec::new()
         };
+
         let settings = if self.words("WITH") { self.settings()? } else { Vec::new() };
         let query = if self.words("AS") { Some(self.query()?) } else { None };
         let create = Create { kind, name, or_replace, if_not_exists, is_source, elements, settings, query };
         Ok(Statement::Create(create))
     }
 
-    /// `name(parameter TYPE, …) RETURNS TYPE RETURN expression`
+    /// Parses the rest of CREATE FUNCTION: `name(parameter TYPE, …) RETURNS TYPE RETURN expression`.
     fn function(&mut self, or_replace: bool) -> Result<CreateFunction> {
         let name = self.name("a name for the function")?.to_uppercase();
         self.expect_symbol("(")?;
@@ -138,7 +144,7 @@ impl Parser {
         Ok(CreateFunction { name, or_replace, parameters, result, body: self.expression()? })
     }
 
-    /// `(name = value, …)`
+    /// Parses the properties of a WITH clause: `(name = value, …)`.
     fn settings(&mut self) -> Result<Settings> {
         self.expect_symbol("(")?;
         if self.symbol(")") {
@@ -191,6 +197,7 @@ impl Parser {
             let if_exists = self.words("IF EXISTS");
             return Ok(Statement::DropConnector { name: self.name("a connector")?, if_exists });
         }
+
         let kind = self.kind_of_source()?;
         let if_exists = self.words("IF EXISTS");
         let name = self.name("a stream or table")?;
@@ -210,6 +217,7 @@ impl Parser {
                 owner: self.string("a principal in quotes, such as 'User:alice'")?,
             });
         }
+
         let kind = self.kind_of_source()?;
         let name = self.name("a stream or table")?;
         let added = self.list(|parser| {
@@ -229,12 +237,14 @@ impl Parser {
         } else {
             Vec::new()
         };
+
         if self.words("VALUES") {
             self.expect_symbol("(")?;
             let values = self.list(Self::expression)?;
             self.expect_symbol(")")?;
             return Ok(Statement::InsertValues { target, columns, values });
         }
+
         let settings = if self.is_words("WITH") && *self.peek_after(1) == Token::Symbol("(") {
             self.advance();
             self.settings()?
@@ -272,7 +282,7 @@ impl Parser {
     }
 
     fn print(&mut self) -> Result<Statement> {
-        // Topics keep their case without quotes.
+        // Unlike other names, a topic's name keeps its case even without quotes.
         let topic = match self.advance() {
             Token::Word(name) | Token::Quoted(name) | Token::String(name) => name,
             _ => return Err(self.unexpected("a topic")),
@@ -305,6 +315,7 @@ impl Parser {
                 "STREAMS, TABLES, TOPICS, QUERIES, FUNCTIONS, PROPERTIES, TYPES, VARIABLES or CONNECTORS",
             ));
         };
+
         let mut extended = || self.words("EXTENDED");
         Ok(match what {
             "TOPICS" => Show::Topics { all, extended: extended() },
@@ -347,6 +358,7 @@ impl Parser {
             }
             Assert::Schema { subject, id }
         };
+
         let timeout = if self.words("TIMEOUT") { Some(self.duration()?) } else { None };
         Ok(Statement::Assert { what, exists, timeout })
     }

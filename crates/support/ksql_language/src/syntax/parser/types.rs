@@ -17,6 +17,7 @@ impl Parser {
             self.advance();
             return Ok(SqlType::Named(name));
         }
+
         let word = self.name("a type")?;
         match word.as_str() {
             "ARRAY" if self.symbol("<") => {
@@ -48,6 +49,7 @@ impl Parser {
                 self.expect_symbol(",")?;
                 let scale = self.integer("the scale")?;
                 self.expect_symbol(")")?;
+
                 if precision < 1 || scale < 0 || scale > precision {
                     let text = format!(
                         "DECIMAL precision must be >= 1 and its scale between 0 and it: DECIMAL({precision},{scale})"
@@ -76,12 +78,12 @@ impl Parser {
         }
     }
 
-    /// `>`; the lexer may have found `>=`, never `>>`.
+    /// Consumes the `>` that closes a type. The lexer has no token `>>`, so nested types need no special case.
     fn close_angle(&mut self) -> Result<()> {
         self.expect_symbol(">")
     }
 
-    /// `name type [KEY]`
+    /// Parses the definition of a column: `name type [KEY]`.
     pub fn element(&mut self) -> Result<Element> {
         let at = At(self.offset());
         let name = self.name("a column")?;
