@@ -8,7 +8,7 @@ use url::{Position, Url};
 
 /// The port of ksqlDB's REST API.
 const DEFAULT_PORT: u16 = 8088;
-/// For the response's header; its rows may take any time. ASSERT and DROP can wait for minutes.
+/// How long to wait for the header of a response. ASSERT and DROP can take minutes. The body has no time limit.
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3600);
 
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +23,7 @@ pub(crate) enum HttpError {
     /// Why the body of the response ended early.
     #[error("{0}")]
     Interrupted(String),
-    /// The body, which is often a proxy's error page.
+    /// The body is not JSON. Holds the body, which is often a proxy's error page.
     #[error("{0}")]
     NotJson(String),
 }
@@ -67,7 +67,7 @@ impl Address {
         Ok(Self { url, client: http_server::client() })
     }
 
-    async fn ask(&self, method: Method, path: &str, body: String) -> Result<Response, HttpError> {
+    async fn send(&self, method: Method, path: &str, body: String) -> Result<Response, HttpError> {
         let unreachable = |cause| HttpError::Unreachable { server: self.to_string(), cause };
         let request = self
             .client
@@ -81,7 +81,7 @@ impl Address {
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Json, HttpError> {
-        whole(self.ask(Method::GET, path, String::new()).await?).await
+        read_json(self.send(Method::GET, path, String::new()).await?).await
     }
 
     /// Sends a POST request, and returns the status and body.
@@ -89,16 +89,16 @@ impl Address {
         self.call(Method::POST, path, body.to_string()).await
     }
 
-    /// Sends a request, and returns the status and body. An empty body is null.
+    /// Sends a request, and returns the status and body. The body of a response with status 204 is null.
     pub(crate) async fn call(
         &self,
         method: Method,
         path: &str,
         body: String,
     ) -> Result<(u16, Json), HttpError> {
-        let response = self.ask(method, path, body).await?;
+        let response = self.send(method, path, body).await?;
         let status = response.status().as_u16();
-        Ok((status, if status == 204 { Json::Null } else { whole(response).await? }))
+        Ok((status, if status == 204 { Json::Null } else { read_json(response).await? }))
     }
 
     /// Sends a request and streams the response's lines.
@@ -108,9 +108,9 @@ impl Address {
 
     /// Like `stream`, with a request body that is not a single JSON value.
     pub(crate) async fn text(&self, path: &str, body: String) -> Result<Lines, HttpError> {
-        let response = self.ask(Method::POST, path, body).await?;
+        let response = self.send(Method::POST, path, body).await?;
         if !response.status().is_success() {
-            let answer = whole(response).await?;
+            let answer = read_json(response).await?;
             let message = answer["message"].as_str().map_or_else(|| answer.to_string(), str::to_owned);
             return Err(HttpError::Refused(message));
         }
@@ -118,19 +118,21 @@ impl Address {
     }
 }
 
-async fn whole(response: Response) -> Result<Json, HttpError> {
+async fn read_json(response: Response) -> Result<Json, HttpError> {
     let bytes = response.bytes().await.map_err(|error| HttpError::Interrupted(describe(error)))?;
     serde_json::from_slice(&bytes)
         .map_err(|_| HttpError::NotJson(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
+/// The body of a streamed response, which is read line by line.
 pub(crate) struct Lines {
     body: Response,
+    /// The bytes that were received, but not yet returned as a line.
     rest: bytes::BytesMut,
 }
 
 impl Lines {
-    /// Returns the next line. Cancel safe.
+    /// Returns the next line, or `None` at the end of the body. This method is cancel safe.
     pub(crate) async fn line(&mut self) -> Result<Option<String>, HttpError> {
         loop {
             if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {

@@ -12,8 +12,8 @@
 //!           └─────────────┼─────────────┘
 //!           storage, record_formats, data            tables on disk; records as rows; values
 //! ```
-//! To read the source, begin with `server`, and go on with the dialect that interests you. The languages themselves are in the
-//! crates `ksql_language` and `standard_sql`.
+//! To read the source, begin with `server`, and go on with the dialect that interests you: `ksql`, or `standard` and
+//! then `views`. The languages themselves are in the crates `ksql_language` and `standard_sql`.
 //!
 //! Without the feature `analytics`, `standard` and `views` are replaced by modules that refuse their statements.
 

@@ -7,13 +7,16 @@ use base::sync::Mutex;
 
 use crate::error::shorten;
 
-const KEPT: usize = 20;
-/// The most that wait for the processing log. Others are only counted.
+/// How many of the latest errors are kept for display.
+const LATEST_MAX: usize = 20;
+/// The most errors that wait to be written to the processing log. Further errors are left out of that log.
 const UNLOGGED_MAX: usize = 1000;
 
-/// Replaces a message for users that may not read the records that it could quote.
+/// The text that replaces an error message for a user who may not read the input, because the message could quote a
+/// record.
 pub(crate) const HIDDEN: &str = "The message is shown only to users with Read on the query's input.";
 
+/// An error that waits to be written to the processing log.
 #[derive(Debug)]
 pub(crate) struct Problem {
     pub(crate) text: String,
@@ -22,12 +25,14 @@ pub(crate) struct Problem {
     pub(crate) unreadable_in: Option<String>,
 }
 
+/// The errors and the counts of skipped records of one query.
 #[derive(Debug, Default)]
 pub(crate) struct Problems {
     count: AtomicU64,
-    /// The records for which an inner join found no row in its table. They are no errors: a join can be meant as a filter.
+    /// The number of records for which an inner join found no row in its table. These are not errors, because a join
+    /// can be meant as a filter.
     unmatched: AtomicU64,
-    /// The records that were skipped whole.
+    /// The number of records that were skipped entirely.
     rejected: AtomicU64,
     last: Mutex<VecDeque<String>>,
     unlogged: Mutex<Vec<Problem>>,
@@ -70,6 +75,7 @@ impl Problems {
         self.unmatched.load(Ordering::Relaxed)
     }
 
+    /// Returns whether [`Self::stop`] was called, and resets that flag.
     pub(crate) fn take_stop(&self) -> bool {
         self.is_stopped.swap(false, Ordering::Relaxed)
     }
@@ -81,6 +87,7 @@ impl Problems {
     fn record(&self, count: u64, mut text: String, unreadable_in: Option<&str>) {
         shorten(&mut text);
         self.count.fetch_add(count, Ordering::Relaxed);
+
         let mut unlogged = self.unlogged.lock();
         if unlogged.len() < UNLOGGED_MAX {
             unlogged.push(Problem {
@@ -89,8 +96,9 @@ impl Problems {
                 unreadable_in: unreadable_in.map(str::to_owned),
             });
         }
+
         let mut last = self.last.lock();
-        if last.len() == KEPT {
+        if last.len() == LATEST_MAX {
             last.pop_front();
         }
         last.push_back(text);

@@ -4,7 +4,8 @@
 //! ottla sql [URL]                     asks for statements; without a server one is started, with a node if need be
 //! ottla sql --execute 'SHOW TABLES;'  runs them and ends; also --file FILE, --output JSON, --define name=value
 //! ```
-//! Statements are parsed locally first, so syntax errors are reported before anything is sent, unless they may be standard SQL.
+//! Statements are parsed locally first, so that syntax errors are reported before anything is sent. A statement that
+//! may be standard SQL is left for the server to parse.
 
 /// Like `println!`, but a closed pipe ends the process quietly, with the status that SIGPIPE gives.
 macro_rules! outln {
@@ -73,7 +74,9 @@ impl Arguments {
     /// # Errors
     /// A usage error to print.
     pub fn parse(arguments: &[String]) -> std::result::Result<Self, UsageError> {
-        let (mut parsed, mut rest, mut login) = (Self::default(), arguments.iter(), [None, None]);
+        let mut parsed = Self::default();
+        let mut login = [None, None];
+        let mut rest = arguments.iter();
         while let Some(argument) = rest.next() {
             let mut value = || rest.next().cloned().ok_or_else(|| format!("{argument} needs a value"));
             match argument.as_str() {
@@ -102,9 +105,12 @@ impl Arguments {
                 extra => return Err(UsageError::new(format!("unexpected argument '{extra}'\n\n{USAGE}"))),
             }
         }
+
         if parsed.output.is_file() && parsed.execute.is_none() {
             return Err(UsageError::new("--output CSV and PARQUET need --execute or --file"));
         }
+
+        // The user and the password become part of the URL: `http://user:password@host`.
         match (login.map(|part| part.as_deref().map(http_server::encode_segment)), &mut parsed.server) {
             ([None, None], _) => {}
             ([Some(user), Some(password)], Some(url)) => {
@@ -116,7 +122,7 @@ impl Arguments {
     }
 }
 
-/// Reads a text file, which must be Unicode.
+/// Reads a text file in any of the encodings that `base::text::decode` detects.
 fn read_text(file: &str) -> std::io::Result<String> {
     Ok(base::text::decode(&std::fs::read(file)?)?)
 }
@@ -126,12 +132,13 @@ struct Prompt {
     server: Address,
     is_interactive: bool,
     output: Output,
-    /// `None` lets each query find its engine.
+    /// The dialect of queries. With `None`, the dialect is chosen for each query.
     dialect: Option<Dialect>,
     properties: BTreeMap<String, String>,
     variables: BTreeMap<String, String>,
+    /// Whether a query has written its rows as CSV or Parquet. The output can hold only one result.
     has_exported: bool,
-    /// The server repeats its warnings about properties in each response.
+    /// The warnings that were already printed. The server repeats its warnings about properties in each response.
     shown_warnings: BTreeSet<String>,
     /// The stack of nested `run script` files.
     scripts: Vec<String>,
@@ -146,25 +153,27 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
             return false;
         }
     };
+
     if arguments.output == Output::Parquet && std::io::stdout().is_terminal() {
         eprintln!("Parquet is binary: redirect standard output to a file.");
         return false;
     }
-    let properties = BTreeMap::new();
+
     let mut prompt = Prompt {
         server,
         is_interactive: arguments.execute.is_none(),
         output: arguments.output,
         dialect: arguments.dialect,
         has_exported: false,
-        properties,
+        properties: BTreeMap::new(),
         variables: arguments.variables,
         shown_warnings: BTreeSet::new(),
         scripts: Vec::new(),
     };
     if let Some(text) = arguments.execute {
-        return prompt.text(&text).await;
+        return prompt.run_text(&text).await;
     }
+
     prompt.greet().await;
     let mut editor = match editor::Editor::open(prompt.names().await) {
         Ok(editor) => editor,
@@ -173,19 +182,17 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
             return false;
         }
     };
+
     loop {
         // The editor blocks on its own thread, so that an embedded server keeps running.
-        let (back, line) = match tokio::task::spawn_blocking(move || {
+        let reading = tokio::task::spawn_blocking(move || {
             let line = editor.line();
             (editor, line)
-        })
-        .await
-        {
-            Ok(both) => both,
-            Err(_) => return false,
-        };
-        editor = back;
+        });
+        let Ok((returned_editor, line)) = reading.await else { return false };
+        editor = returned_editor;
         let Some(line) = line else { return true };
+
         match line.trim().trim_end_matches(';').to_lowercase().as_str() {
             "" => continue,
             "exit" | "quit" => return true,
@@ -195,19 +202,20 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
             "output json" => prompt.output = Output::Json,
             "output tabular" | "output" => prompt.output = Output::Tabular,
             "dialect any" => prompt.dialect = None,
-            line if let Some(name) = line.strip_prefix("dialect ") => match name.trim().parse() {
+            command if let Some(name) = command.strip_prefix("dialect ") => match name.trim().parse() {
                 Ok(dialect) => prompt.dialect = Some(dialect),
                 Err(error) => outln!("{error}"),
             },
             "server" => outln!("{}", prompt.server),
-            other => match other.strip_prefix("run script ") {
-                Some(_) => {
-                    let file = line.trim()["run script ".len()..].trim_matches([' ', ';', '\'', '"']);
-                    prompt.text(&format!("RUN SCRIPT '{}';", file.replace('\'', "''"))).await;
-                }
-                None => drop(prompt.text(&line).await),
-            },
+            command if command.starts_with("run script ") => {
+                // The file name is taken from the original line, because `command` is in lower case.
+                let file = line.trim()["run script ".len()..].trim_matches([' ', ';', '\'', '"']);
+                prompt.run_text(&format!("RUN SCRIPT '{}';", file.replace('\'', "''"))).await;
+            }
+            _ => drop(prompt.run_text(&line).await),
         }
+
+        // The statement may have created or dropped names that the editor completes.
         editor.learn(prompt.names().await);
     }
 }
@@ -225,6 +233,7 @@ Statements end with a semicolon. To get started:
 Prompt commands: help, run script FILE, dialect ksql | standard | any, output json | tabular, server, clear, version, exit";
 
 impl Prompt {
+    /// Prints the server and its cluster, and the stored statements that the server has set aside.
     async fn greet(&self) {
         match self.server.get("/info").await {
             Ok(info) => {
@@ -237,54 +246,53 @@ impl Prompt {
             }
             Err(why) => outln!("{why}"),
         }
+
         if let Ok(health) = self.server.get("/healthcheck").await {
-            for aside in
+            for entry in
                 health["details"]["commandRunner"]["statementsSetAside"].as_array().into_iter().flatten()
             {
                 outln!(
                     "set aside: {} ({})",
-                    aside["statement"].as_str().unwrap_or("?"),
-                    aside["reason"].as_str().unwrap_or("?")
+                    entry["statement"].as_str().unwrap_or("?"),
+                    entry["reason"].as_str().unwrap_or("?")
                 );
             }
         }
     }
 
-    /// Names of streams, tables and columns, for completion.
+    /// Fetches the names of streams, tables and columns, for completion.
     async fn names(&self) -> Vec<String> {
         let mut names = Vec::new();
         let body = json!({"ksql": "DESCRIBE STREAMS; DESCRIBE TABLES;"});
         let Ok((200, answer)) = self.server.post("/ksql", &body).await else { return names };
-        for source in answer
-            .as_array()
-            .into_iter()
-            .flatten()
-            .flat_map(|one| one["sourceDescriptions"].as_array())
-            .flatten()
-        {
+
+        let entities = answer.as_array().into_iter().flatten();
+        for source in entities.flat_map(|entity| entity["sourceDescriptions"].as_array()).flatten() {
             names.extend(source["name"].as_str().map(str::to_owned));
             let fields = source["fields"].as_array().into_iter().flatten();
             names.extend(fields.filter_map(|field| field["name"].as_str().map(str::to_owned)));
         }
+
         names.sort();
         names.dedup();
         names
     }
 
-    async fn script(&mut self, file: &str) -> Result<()> {
+    async fn run_script(&mut self, file: &str) -> Result<()> {
         if self.scripts.iter().any(|running| running == file) {
             return Err(Error::statement(format!("{file} runs itself")));
         }
         let text = read_text(file).map_err(|error| Error::statement(format!("{file}: {error}")))?;
+
         self.scripts.push(file.to_owned());
-        let is_through = Box::pin(self.text(&text)).await;
+        let succeeded = Box::pin(self.run_text(&text)).await;
         self.scripts.pop();
-        if is_through { Ok(()) } else { Err(Error::statement(format!("{file} ends here"))) }
+        if succeeded { Ok(()) } else { Err(Error::statement(format!("{file} ends here"))) }
     }
 
-    /// Runs all statements of a text, up to the first one that is refused.
-    async fn text(&mut self, text: &str) -> bool {
-        let outcome = self.statements(text).await;
+    /// Runs the statements of a text until one fails, and prints its error. Returns whether all succeeded.
+    async fn run_text(&mut self, text: &str) -> bool {
+        let outcome = self.run_statements(text).await;
         outcome.inspect_err(|error| self.say(&error.message)).is_ok()
     }
 
@@ -294,23 +302,27 @@ impl Prompt {
         if self.output.is_file() { eprintln!("{message}") } else { outln!("{message}") }
     }
 
-    async fn statements(&mut self, text: &str) -> Result<()> {
+    async fn run_statements(&mut self, text: &str) -> Result<()> {
         let sql = substitute(text, &self.variables)?;
         let all = split_in(self.dialect, &sql).map_err(|error| Error::statement(error.explain(&sql)))?;
         for (text, effect) in all {
             match effect {
-                Effect::StandardChange | Effect::StandardDestroy => self.define(&text).await?,
+                Effect::StandardChange | Effect::StandardDestroy => self.run_standard_change(&text).await?,
                 Effect::StandardQuery => {
                     let request = json!({"sql": text, "properties": self.properties});
-                    self.rows("/standard-query", request, crate::syntax::standard::is_subscription(&text))
-                        .await?
+                    self.print_rows(
+                        "/standard-query",
+                        request,
+                        crate::syntax::standard::is_subscription(&text),
+                    )
+                    .await?
                 }
                 Effect::Query if statements(&text).is_err() => {
-                    self.rows(QUERY_STREAM, self.query(&text), false).await?
+                    self.print_rows(QUERY_STREAM, self.query_request(&text), false).await?
                 }
                 _ => {
                     for Parsed { statement, .. } in statements(&text)? {
-                        self.one(&statement, &text).await?;
+                        self.run_statement(&statement, &text).await?;
                     }
                 }
             }
@@ -318,7 +330,9 @@ impl Prompt {
         Ok(())
     }
 
-    async fn one(&mut self, statement: &Statement, text: &str) -> Result<()> {
+    /// Runs one statement of ksqlDB's dialect. Statements about properties and variables are handled without the
+    /// server.
+    async fn run_statement(&mut self, statement: &Statement, text: &str) -> Result<()> {
         match statement {
             Statement::Set { name, value } => {
                 let warning = crate::settings::property_validation::session(name, value)?;
@@ -340,49 +354,55 @@ impl Prompt {
                     .collect::<Vec<_>>();
                 table::print(&["Variable", "Value"], &rows);
             }
-            Statement::RunScript(file) => self.script(file).await?,
+            Statement::RunScript(file) => self.run_script(file).await?,
             Statement::Select(query) => {
-                self.rows(QUERY_STREAM, self.query(text), query.emit.is_some()).await?
+                self.print_rows(QUERY_STREAM, self.query_request(text), query.emit.is_some()).await?
             }
-            Statement::Print { .. } => self.lines(text).await?,
-            _ => {
-                let mut body = json!({"ksql": text, "streamsProperties": self.properties, "sessionVariables": self.variables});
-                if self.dialect != Some(Dialect::Ksql) {
-                    body["dialect"] = "any".into();
-                }
-                let (status, answer) = self.server.post("/ksql", &body).await?;
-                if status != 200 {
-                    return Err(refused(&answer));
-                }
-                let warnings = answer[0]["warnings"].as_array().into_iter().flatten();
-                for warning in warnings.filter_map(|warning| warning["message"].as_str()) {
-                    if self.shown_warnings.insert(warning.to_owned()) {
-                        eprintln!("{warning}");
-                    }
-                }
-                if self.output.is_file() {
-                    self.say(
-                        &answer[0]["commandStatus"]["message"]
-                            .as_str()
-                            .map_or_else(|| answer.to_string(), str::to_owned),
-                    );
-                } else if self.output == Output::Json {
-                    outln!("{}", serde_json::to_string_pretty(&answer).unwrap_or_default());
-                } else {
-                    answer.as_array().into_iter().flatten().for_each(entities::print);
-                }
-            }
+            Statement::Print { .. } => self.print_topic(text).await?,
+            _ => self.send_statement(text).await?,
         }
         Ok(())
     }
 
-    /// Runs a statement that defines a view or a schema. Ctrl-C ends only the wait for a view.
-    async fn define(&self, text: &str) -> Result<()> {
+    /// Sends a statement that returns no rows to the server, and prints the response.
+    async fn send_statement(&mut self, text: &str) -> Result<()> {
+        let mut body =
+            json!({"ksql": text, "streamsProperties": self.properties, "sessionVariables": self.variables});
+        if self.dialect != Some(Dialect::Ksql) {
+            body["dialect"] = "any".into();
+        }
+        let (status, answer) = self.server.post("/ksql", &body).await?;
+        if status != 200 {
+            return Err(refused(&answer));
+        }
+
+        let warnings = answer[0]["warnings"].as_array().into_iter().flatten();
+        for warning in warnings.filter_map(|warning| warning["message"].as_str()) {
+            if self.shown_warnings.insert(warning.to_owned()) {
+                eprintln!("{warning}");
+            }
+        }
+
+        if self.output.is_file() {
+            let message = answer[0]["commandStatus"]["message"].as_str();
+            self.say(&message.map_or_else(|| answer.to_string(), str::to_owned));
+        } else if self.output == Output::Json {
+            outln!("{}", serde_json::to_string_pretty(&answer).unwrap_or_default());
+        } else {
+            answer.as_array().into_iter().flatten().for_each(entities::print);
+        }
+        Ok(())
+    }
+
+    /// Runs a statement of standard SQL that changes a view, a schema or a table. Ctrl-C only stops waiting for the
+    /// response.
+    async fn run_standard_change(&self, text: &str) -> Result<()> {
         let request = json!({"sql": text, "properties": self.properties});
         let mut answer = tokio::select! {
             answer = self.server.stream("/standard-query", &request) => answer?,
             _ = tokio::signal::ctrl_c(), if self.is_interactive => return Err(Error::statement("No longer waiting.")),
         };
+
         while let Some(line) = answer.line().await? {
             let json: Json = serde_json::from_str(&line).map_err(|error| Error::server(error.to_string()))?;
             if json["error_code"].is_number() {
@@ -398,7 +418,7 @@ impl Prompt {
         Ok(())
     }
 
-    fn query(&self, text: &str) -> Json {
+    fn query_request(&self, text: &str) -> Json {
         let mut request =
             json!({"sql": text, "properties": self.properties, "sessionVariables": self.variables});
         if self.dialect.is_none() {
@@ -408,20 +428,24 @@ impl Prompt {
     }
 
     /// Prints the rows of a query as they arrive. Ctrl-C ends a push query.
-    async fn rows(&mut self, path: &str, request: Json, goes_on: bool) -> Result<()> {
+    async fn print_rows(&mut self, path: &str, request: Json, is_push_query: bool) -> Result<()> {
         if self.output.is_file() && std::mem::replace(&mut self.has_exported, true) {
             return Err(Error::statement(ONE_QUERY));
         }
+
         let mut answer = self.server.stream(path, &request).await?;
         let mut export: Option<Export> = None;
         let mut live: Option<table::Live> = None;
-        let (mut count, mut interrupted) = (0_u64, std::pin::pin!(tokio::signal::ctrl_c()));
+        let mut count = 0_u64;
+        let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
         loop {
             let line = tokio::select! {
                 line = answer.line() => line?,
-                _ = &mut interrupted, if goes_on || self.is_interactive => None,
+                _ = &mut interrupted, if is_push_query || self.is_interactive => None,
             };
             let Some(line) = line else { break };
+
+            // After the header, a line that is a JSON array is a row.
             if let Some(export) = export.as_mut().filter(|_| line.starts_with('[')) {
                 export.row(&line)?;
                 continue;
@@ -431,6 +455,8 @@ impl Prompt {
                 count += 1;
                 continue;
             }
+
+            // Any other line is an error, a warning or the header. With JSON output, the rows also pass through here.
             let json: Json = serde_json::from_str(&line).map_err(|error| Error::server(error.to_string()))?;
             if json["error_code"].is_number() {
                 return Err(refused(&json));
@@ -441,10 +467,11 @@ impl Prompt {
             }
             match self.output {
                 Output::Json => outln!("{line}"),
-                Output::Tabular => live = Some(table::Live::new(&json, goes_on)),
+                Output::Tabular => live = Some(table::Live::new(&json, is_push_query)),
                 output => export = Some(Export::start(output, &json)?),
             }
         }
+
         export.map_or(Ok(()), Export::finish)?;
         if let Some(mut live) = live {
             live.flush();
@@ -454,8 +481,8 @@ impl Prompt {
     }
 
     /// Prints the output of a PRINT statement.
-    async fn lines(&self, text: &str) -> Result<()> {
-        let mut answer = self.server.stream("/query-stream", &self.query(text)).await?;
+    async fn print_topic(&self, text: &str) -> Result<()> {
+        let mut answer = self.server.stream("/query-stream", &self.query_request(text)).await?;
         let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
         loop {
             let line = tokio::select! {

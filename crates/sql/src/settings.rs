@@ -18,6 +18,7 @@ use crate::syntax::statement::Setting;
 pub(crate) struct Properties(pub(crate) BTreeMap<String, String>);
 
 impl Properties {
+    /// Returns a property, whether it is spelled with the prefix `ksql.streams.` or without.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         let found = self.0.get(name).or_else(|| self.0.get(&format!("ksql.streams.{name}")));
         found.or_else(|| self.0.get(name.strip_prefix("ksql.streams.")?)).map(String::as_str)
@@ -47,6 +48,7 @@ impl Properties {
         Budget::new(self.limit(limits::ROW_MEMORY) as usize)
     }
 
+    /// Returns a boolean property.
     pub(crate) fn is(&self, name: &str, default: bool) -> bool {
         self.get(name).map_or(default, |text| text.trim().eq_ignore_ascii_case("true"))
     }
@@ -131,7 +133,8 @@ impl With {
         self.text(name).or_else(|| self.text("FORMAT")).map(|name| Format::of(&name)).transpose()
     }
 
-    /// Returns the format and its options, with defaults from `otherwise`.
+    /// Returns the format of keys or values, with its options. `otherwise` supplies the format if the clause names
+    /// none, and the default options if its format is the same.
     pub(crate) fn encoding(
         &self,
         is_key: bool,
@@ -144,6 +147,7 @@ impl With {
             }
             None => otherwise()?,
         };
+
         let name = if is_key { "KEY_DELIMITER" } else { "VALUE_DELIMITER" };
         if let Some(text) = self.text(name) {
             encoding.delimiter = delimiter(name, &text)?;
@@ -159,6 +163,7 @@ impl With {
     fn schema(&self, is_key: bool, encoding: &mut Encoding) -> Result<()> {
         let part = if is_key { "KEY" } else { "VALUE" };
         let format = encoding.format;
+
         let name = format!("{part}_SCHEMA_ID");
         if let Some(id) = self.number(&name)? {
             if format.registers().is_none() {
@@ -169,8 +174,9 @@ impl With {
             }
             encoding.schema_id = Some(id as i32);
         }
-        let old = (!is_key).then(|| self.text("VALUE_AVRO_SCHEMA_FULL_NAME")).flatten();
-        if let Some(name) = self.text(&format!("{part}_SCHEMA_FULL_NAME")).or(old) {
+
+        let avro_name = if is_key { None } else { self.text("VALUE_AVRO_SCHEMA_FULL_NAME") };
+        if let Some(name) = self.text(&format!("{part}_SCHEMA_FULL_NAME")).or(avro_name) {
             if name.trim().is_empty() {
                 return Err(Error::statement("The full name of a schema cannot be empty."));
             }
@@ -182,6 +188,7 @@ impl With {
             }
             encoding.full_name = Some(name);
         }
+
         let name = format!("{part}_PROTOBUF_NULLABLE_REPRESENTATION");
         if let Some(text) = self.text(&name) {
             if !matches!(format, Format::Protobuf | Format::ProtobufNosr) {
@@ -214,6 +221,7 @@ impl With {
                 ))
             })
         };
+
         match kind.to_uppercase().as_str() {
             "SESSION" if size.is_some() => {
                 Err(Error::syntax(0, "'WINDOW_SIZE' should not be set for SESSION windows."))
@@ -247,6 +255,7 @@ fn delimiter(name: &str, text: &str) -> Result<char> {
         }
         _ => {}
     }
+
     let mut chars = text.chars();
     match (chars.next(), chars.next()) {
         (Some(c), None) => Ok(c),
@@ -254,7 +263,7 @@ fn delimiter(name: &str, text: &str) -> Result<char> {
     }
 }
 
-/// `30 SECONDS` in milliseconds.
+/// Parses a duration such as `30 SECONDS`, and returns it in milliseconds.
 fn duration(text: &str) -> Result<i64> {
     let invalid = |why: &str| {
         Error::syntax(0, format!("Configuration WINDOW_SIZE is invalid: Invalid duration: '{text}'. {why}"))

@@ -5,7 +5,7 @@
 //! row   n values                key   window flag (0 none, 1 with start i64 and end i64) | n values
 //! value tag | bytes             numbers are big-endian, lengths are varints
 //! ```
-//! Invariant: equal keys have equal bytes. That is why numbers of a key must have the type of its column.
+//! Invariant: equal keys have equal bytes. Each number in a key must therefore have the type of its column.
 
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ use super::value::{Key, Row, Span, Value};
 
 const TRUNCATED: &str = "a truncated value";
 
+/// Appends a length as an unsigned varint.
 fn put_length(out: &mut Vec<u8>, mut length: usize) {
     while length >= 0x80 {
         out.push(length as u8 | 0x80);
@@ -59,6 +60,7 @@ fn put_all(out: &mut Vec<u8>, tag: u8, values: &[Value]) {
     values.iter().for_each(|value| put(out, value));
 }
 
+/// Appends a value with its tag.
 pub(crate) fn put(out: &mut Vec<u8>, value: &Value) {
     match value {
         Value::Null => out.push(0),
@@ -109,20 +111,20 @@ pub(crate) fn put(out: &mut Vec<u8>, value: &Value) {
     }
 }
 
-/// Reads a number of values, without allocating more than the remaining bytes could fill.
+/// Reads a count and then that many items. Never allocates for more items than the remaining bytes could hold.
 fn take_many<B: Buf, T>(
     bytes: &mut B,
-    one: impl Fn(&mut B) -> Result<T, BoxError>,
+    take_item: impl Fn(&mut B) -> Result<T, BoxError>,
 ) -> Result<Vec<T>, BoxError> {
     let count = take_length(bytes)?;
-    let mut all = Vec::with_capacity(count.min(bytes.remaining()));
+    let mut items = Vec::with_capacity(count.min(bytes.remaining()));
     for _ in 0..count {
-        all.push(one(bytes)?);
+        items.push(take_item(bytes)?);
     }
-    Ok(all)
+    Ok(items)
 }
 
-/// `bytes` must be contiguous.
+/// Reads one tagged value. `bytes` must be contiguous, because a string is read from a single chunk.
 pub(crate) fn take(bytes: &mut impl Buf) -> Result<Value, BoxError> {
     Ok(match bytes.try_get_u8()? {
         0 => Value::Null,
@@ -160,6 +162,7 @@ pub(crate) fn encode(values: &[Value]) -> Vec<u8> {
     out
 }
 
+/// Decodes a row that [`encode`] wrote.
 pub(crate) fn decode(mut bytes: &[u8]) -> Result<Vec<Value>, BoxError> {
     let mut values = Vec::new();
     while !bytes.is_empty() {
@@ -168,6 +171,7 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Result<Vec<Value>, BoxError> {
     Ok(values)
 }
 
+/// The default serde of rows and keys.
 struct Binary;
 
 impl Serde<Row> for Binary {
@@ -176,7 +180,8 @@ impl Serde<Row> for Binary {
     }
 
     fn deserialize(&self, _topic: &str, bytes: &Bytes) -> Result<Row, BoxError> {
-        let (mut bytes, mut row) = (bytes.clone(), Vec::with_capacity(bytes.len().min(12)));
+        let mut row = Vec::with_capacity(bytes.len().min(12));
+        let mut bytes = bytes.clone();
         while !bytes.is_empty() {
             row.push(take(&mut bytes)?);
         }
@@ -212,17 +217,19 @@ impl Serde<Key> for Binary {
     }
 }
 
+/// A serde that normalizes the doubles in a key before encoding it, so that equal keys have equal bytes.
 struct Normalizing;
 
 impl Serde<Key> for Normalizing {
     fn serialize(&self, topic: &str, key: &Key) -> Result<Bytes, BoxError> {
-        if !key
+        let may_have_doubles = key
             .columns
             .iter()
-            .any(|value| matches!(value, Value::Double(_) | Value::Array(_) | Value::Struct(_)))
-        {
+            .any(|value| matches!(value, Value::Double(_) | Value::Array(_) | Value::Struct(_)));
+        if !may_have_doubles {
             return Binary.serialize(topic, key);
         }
+
         let mut key = key.clone();
         key.columns.iter_mut().for_each(super::value::normalize);
         Binary.serialize(topic, &key)
@@ -233,7 +240,7 @@ impl Serde<Key> for Normalizing {
     }
 }
 
-/// Like the default serde, for keys that may not be [normalized](super::value::normalize).
+/// Like the default serde, but [normalizes](super::value::normalize) each key before encoding it.
 pub(crate) fn normalizing_keys() -> SerdeRef<Key> {
     Arc::new(Normalizing)
 }

@@ -1,4 +1,4 @@
-//! The columns of a source: its keys first.
+//! The columns of a stream or table, with the key columns first.
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ pub(crate) struct Column {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Schema(pub(crate) Vec<Column>);
 
-/// The pseudocolumns.
+/// The names and types of the pseudocolumns, which a query can use although no schema declares them.
 pub(crate) static PSEUDO: [(&str, SqlType); 5] = [
     ("ROWTIME", SqlType::Bigint),
     ("ROWPARTITION", SqlType::Integer),
@@ -44,7 +44,7 @@ pub(crate) fn is_window_bound(name: &str) -> bool {
 }
 
 impl Schema {
-    /// The columns as the header of a push query shows them.
+    /// Returns the schema with every column as a value column, as the header of a push query shows it.
     pub(crate) fn without_roles(&self) -> Self {
         Self(self.0.iter().map(|column| Column { role: Role::Value, ..column.clone() }).collect())
     }

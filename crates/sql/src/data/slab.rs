@@ -1,7 +1,7 @@
-//! Serializes rows into a buffer that many of them share, which saves two allocations per record.
+//! Serializes rows into a buffer, the slab, that many rows share. This saves two allocations per record.
 //!
-//! A result keeps its whole slab alive. So this is for record values, which are freed once they are sent and which stores copy, and
-//! not for keys, which stores keep.
+//! Each serialized row keeps its whole slab alive. Use this module for record values, which are freed once they are
+//! sent and which stores copy. Do not use it for keys, which stores keep.
 
 use std::cell::RefCell;
 
@@ -24,6 +24,7 @@ pub(crate) fn serialize(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     if scratch.len() > SHARED_BYTES_MAX {
         return scratch.into();
     }
+
     let bytes = SLAB.with_borrow_mut(|slab| {
         if slab.capacity() < scratch.len() {
             *slab = BytesMut::with_capacity(SLAB_BYTES);
@@ -31,6 +32,7 @@ pub(crate) fn serialize(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
         slab.extend_from_slice(&scratch);
         slab.split().freeze()
     });
+
     SCRATCH.set(scratch);
     bytes
 }

@@ -43,7 +43,8 @@ pub(crate) fn memory_size(values: &[Value]) -> usize {
     size_of_val(values) + values.iter().map(heap).sum::<usize>()
 }
 
-/// Gives both zeros, and every NaN, the same bits.
+/// Replaces -0.0 by 0.0 and every NaN by the same NaN, also inside arrays and structs, so that equal values have equal
+/// bits.
 pub(crate) fn normalize(value: &mut Value) {
     match value {
         Value::Double(number) => *number = if number.is_nan() { f64::NAN } else { *number + 0.0 },

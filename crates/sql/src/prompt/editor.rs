@@ -10,6 +10,7 @@ use rustyline::{Context, Helper};
 
 use crate::functions::{CATEGORIES, LAMBDAS};
 
+/// The keywords and phrases that the editor completes.
 const WORDS: &[&str] = &[
     "SELECT",
     "FROM",
@@ -80,25 +81,26 @@ const WORDS: &[&str] = &[
     "TIMESTAMP",
 ];
 
-/// Words that stand alone on a line.
+/// The commands of the prompt, which need no semicolon.
 const COMMANDS: &[&str] =
     &["exit", "quit", "help", "clear", "version", "dialect", "output", "server", "run script"];
 
+/// Completes and validates input. Holds the names of the server's streams, tables and columns.
 #[derive(Default)]
-struct Known(Vec<String>);
+struct SqlHelper(Vec<String>);
 
-impl Helper for Known {}
-impl Highlighter for Known {}
+impl Helper for SqlHelper {}
+impl Highlighter for SqlHelper {}
 
-impl Hinter for Known {
+impl Hinter for SqlHelper {
     type Hint = String;
 }
 
-/// Whether the text is a command, or a statement with its end.
+/// Whether the text is a command of the prompt, or ends with the semicolon of a statement.
 fn is_complete(text: &str) -> bool {
     use crate::syntax::lexer::{Token, tokens};
     let text = text.trim();
-    let first = text.to_lowercase();
+    let lower_case = text.to_lowercase();
     // An open string or comment needs more input. Any other mistake is reported when the statement runs.
     let ends = match tokens(text) {
         Ok(tokens) => tokens
@@ -107,10 +109,12 @@ fn is_complete(text: &str) -> bool {
             .is_none_or(|last| last.token == Token::Symbol(";")),
         Err(error) => text.ends_with(';') && !error.message.contains("no end"),
     };
-    ends || COMMANDS.iter().any(|command| first == *command || first.starts_with(&format!("{command} ")))
+    ends || COMMANDS
+        .iter()
+        .any(|command| lower_case == *command || lower_case.starts_with(&format!("{command} ")))
 }
 
-impl Validator for Known {
+impl Validator for SqlHelper {
     fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
         Ok(if is_complete(context.input()) {
             ValidationResult::Valid(None)
@@ -120,30 +124,33 @@ impl Validator for Known {
     }
 }
 
-/// Where the word before the cursor begins, and what it could become.
+/// Returns where the word at the end of `line` begins, and the candidates for completing it.
 fn completions(known: &[String], line: &str) -> (usize, Vec<String>) {
     let start = line.trim_end_matches(|c: char| c.is_alphanumeric() || c == '_').len();
-    let begun = line[start..].to_uppercase();
-    if begun.is_empty() {
+    let prefix = line[start..].to_uppercase();
+    if prefix.is_empty() {
         return (start, Vec::new());
     }
-    // Prefer the continuation of a multi-word keyword.
+
+    // After the first word of a phrase such as GROUP BY, the rest of that phrase is offered first.
     let before = line[..start].split_whitespace().last().unwrap_or_default();
     let pairs = WORDS.iter().filter_map(|words| words.split_once(' '));
-    let rests = pairs.filter(|(first, rest)| first.eq_ignore_ascii_case(before) && rest.starts_with(&begun));
-    let rests: Vec<String> = rests.map(|(_, rest)| rest.to_owned()).collect();
-    let functions = CATEGORIES.iter().flat_map(|(_, all)| all.iter().map(|one| one.name));
+    let continuations =
+        pairs.filter(|(first, rest)| first.eq_ignore_ascii_case(before) && rest.starts_with(&prefix));
+    let continuations: Vec<String> = continuations.map(|(_, rest)| rest.to_owned()).collect();
+
+    let functions = CATEGORIES.iter().flat_map(|(_, all)| all.iter().map(|function| function.name));
     let all = known.iter().map(String::as_str).chain(WORDS.iter().copied()).chain(functions);
     let all = all.chain(LAMBDAS.iter().map(|(name, ..)| *name));
     let mut found: Vec<String> =
-        all.filter(|word| word.to_uppercase().starts_with(&begun)).map(str::to_owned).collect();
+        all.filter(|word| word.to_uppercase().starts_with(&prefix)).map(str::to_owned).collect();
     found.sort();
     found.dedup();
-    found.retain(|word| !rests.contains(word));
-    (start, [rests, found].concat())
+    found.retain(|word| !continuations.contains(word));
+    (start, [continuations, found].concat())
 }
 
-impl Completer for Known {
+impl Completer for SqlHelper {
     type Candidate = String;
 
     fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
@@ -151,7 +158,7 @@ impl Completer for Known {
     }
 }
 
-pub(super) struct Editor(rustyline::Editor<Known, FileHistory>);
+pub(super) struct Editor(rustyline::Editor<SqlHelper, FileHistory>);
 
 fn history() -> Option<std::path::PathBuf> {
     std::env::var_os("HOME").map(|home| std::path::Path::new(&home).join(".ottla_sql_history"))
@@ -160,15 +167,16 @@ fn history() -> Option<std::path::PathBuf> {
 impl Editor {
     pub(super) fn open(names: Vec<String>) -> Result<Self, ReadlineError> {
         let mut editor = rustyline::Editor::new()?;
-        editor.set_helper(Some(Known(names)));
+        editor.set_helper(Some(SqlHelper(names)));
         if let Some(file) = history() {
             let _ = editor.load_history(&file);
         }
         Ok(Self(editor))
     }
 
+    /// Replaces the names that the editor completes.
     pub(super) fn learn(&mut self, names: Vec<String>) {
-        self.0.set_helper(Some(Known(names)));
+        self.0.set_helper(Some(SqlHelper(names)));
     }
 
     /// Returns the next input, or `None` at EOF.

@@ -4,10 +4,10 @@ use serde_json::Value as Json;
 
 use super::table;
 
-/// The heads of columns, and the fields that they show.
+/// The heading of each column, and the JSON field that the column shows.
 type Columns = &'static [(&'static str, &'static str)];
 
-/// Lists by their types: the field that has them, and the columns with the fields that they show.
+/// The responses that are printed as tables: the `@type` of each, the field that holds its list, and its columns.
 const LISTS: &[(&str, &str, Columns)] = &[
     (
         "streams",
@@ -60,6 +60,7 @@ const LISTS: &[(&str, &str, Columns)] = &[
     ("variables", "variables", &[("Variable", "name"), ("Value", "value")]),
 ];
 
+/// Formats a JSON value as a single line that is safe to print.
 fn text(value: &Json) -> String {
     match value {
         Json::String(text) => table::escaped(&text.split_whitespace().collect::<Vec<_>>().join(" ")),
@@ -69,7 +70,7 @@ fn text(value: &Json) -> String {
     }
 }
 
-/// A type as SQL writes it.
+/// Formats the schema of a field as an SQL type.
 fn kind(schema: &Json) -> String {
     let member = || kind(&schema["memberSchema"]);
     match schema["type"].as_str().unwrap_or_default() {
@@ -89,8 +90,8 @@ fn kind(schema: &Json) -> String {
 }
 
 fn columns(description: &Json) {
-    let one = |field: &Json| vec![text(&field["name"]), kind(&field["schema"]), text(&field["type"])];
-    let rows = description["fields"].as_array().into_iter().flatten().map(one).collect::<Vec<_>>();
+    let row = |field: &Json| vec![text(&field["name"]), kind(&field["schema"]), text(&field["type"])];
+    let rows = description["fields"].as_array().into_iter().flatten().map(row).collect::<Vec<_>>();
     table::print(&["Column", "Type", ""], &rows);
 }
 
@@ -111,6 +112,7 @@ fn query(description: &Json) {
         outln!("{}\nstate: {}", text(&description["statementText"]), text(&description["state"]));
         outln!("owner: {}", description["owner"].as_str().unwrap_or("none"));
     }
+
     if description["fields"].is_array() {
         columns(description);
     }
@@ -120,6 +122,7 @@ fn query(description: &Json) {
     if let Some(count @ 1..) = description["recordsUnmatched"].as_u64() {
         outln!("records without a row in the joined table: {count}");
     }
+
     let parts =
         ["executionPlan", "topology"].map(|field| description[field].as_str().unwrap_or_default().trim_end());
     parts.iter().filter(|part| !part.is_empty()).for_each(|part| outln!("\n{}", table::escaped(part)));
@@ -127,13 +130,13 @@ fn query(description: &Json) {
 
 fn function(description: &Json) {
     outln!("{}: {}", text(&description["name"]), text(&description["description"]));
-    for one in description["functions"].as_array().into_iter().flatten() {
-        let arguments = one["arguments"].as_array().into_iter().flatten();
+    for overload in description["functions"].as_array().into_iter().flatten() {
+        let arguments = overload["arguments"].as_array().into_iter().flatten();
         let shown = |argument: &Json| {
             text(&argument["type"]) + if argument["isVariadic"] == true { "..." } else { "" }
         };
         let arguments: Vec<String> = arguments.map(shown).collect();
-        outln!("  ({}) -> {}", arguments.join(", "), text(&one["returnType"]));
+        outln!("  ({}) -> {}", arguments.join(", "), text(&overload["returnType"]));
     }
 }
 
@@ -146,23 +149,25 @@ fn connector(description: &Json) {
     table::print(&["Task", "State", "Error"], &rows);
 }
 
-/// Returns the entries of a list. Those of SHOW QUERIES are followed by the materialized views.
+/// Returns the entries of the list in `field`, followed by the materialized views that a response to SHOW QUERIES has.
 fn with_views<'a>(answer: &'a Json, field: &str) -> impl Iterator<Item = &'a Json> {
     [&answer[field], &answer["views"]].into_iter().filter_map(Json::as_array).flatten()
 }
 
+/// Prints one entity of a response from `/ksql`.
 pub(super) fn print(answer: &Json) {
     let found = answer["@type"].as_str().unwrap_or_default();
     if let Some((_, field, columns)) = LISTS.iter().find(|(known, ..)| *known == found) {
-        let cell = |one: &Json, field: &str| match (field, one["pauseReason"].as_str()) {
-            ("owner", _) if one[field].is_null() => "none".to_owned(),
-            ("state", Some(reason)) => format!("{}: {reason}", text(&one[field])),
-            _ => text(&one[field]),
+        let cell = |entry: &Json, field: &str| match (field, entry["pauseReason"].as_str()) {
+            ("owner", _) if entry[field].is_null() => "none".to_owned(),
+            ("state", Some(reason)) => format!("{}: {reason}", text(&entry[field])),
+            _ => text(&entry[field]),
         };
-        let row = |one: &Json| columns.iter().map(|(_, field)| cell(one, field)).collect();
+        let row = |entry: &Json| columns.iter().map(|(_, field)| cell(entry, field)).collect();
         let rows = with_views(answer, field).map(row).collect::<Vec<_>>();
         return table::print(&columns.iter().map(|(name, _)| *name).collect::<Vec<_>>(), &rows);
     }
+
     match found {
         "currentStatus" => outln!("{}", text(&answer["commandStatus"]["message"])),
         "terminate_query" => outln!("Query terminated."),

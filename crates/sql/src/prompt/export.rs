@@ -13,7 +13,7 @@ pub(super) enum Output {
     Tabular,
     Json,
     Csv,
-    /// CSV for programs, without the protection of spreadsheets against formulas.
+    /// CSV for programs. Text that a spreadsheet would evaluate as a formula is not escaped.
     RawCsv,
     Parquet,
 }
@@ -30,7 +30,7 @@ impl Output {
         all.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, output)| output)
     }
 
-    /// Whether standard output has only the rows of a query.
+    /// Whether standard output must contain nothing but the rows of one query.
     pub(super) fn is_file(self) -> bool {
         matches!(self, Self::Csv | Self::RawCsv | Self::Parquet)
     }
@@ -49,7 +49,8 @@ fn texts(list: &Json) -> impl Iterator<Item = &str> {
     list.as_array().into_iter().flatten().filter_map(Json::as_str)
 }
 
-/// An empty string has quotes, unlike a null. Text that a spreadsheet would evaluate gets an apostrophe.
+/// Formats text as a CSV field. An empty string is quoted, to distinguish it from a null. Unless `is_raw`, text that a
+/// spreadsheet would evaluate as a formula gets a leading apostrophe.
 fn csv_text(text: &str, is_raw: bool) -> String {
     let is_formula = !is_raw
         && (text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r']))
@@ -60,9 +61,12 @@ fn csv_text(text: &str, is_raw: bool) -> String {
             eprintln!("Text that looks like a formula got a leading '. --output RAW-CSV leaves it unchanged.")
         });
     }
-    match is_formula || text.is_empty() || text.contains([',', ';', '\t', '"', '\r', '\n']) {
-        true => format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\"")),
-        false => text.to_owned(),
+
+    let needs_quotes = is_formula || text.is_empty() || text.contains([',', ';', '\t', '"', '\r', '\n']);
+    if needs_quotes {
+        format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
+    } else {
+        text.to_owned()
     }
 }
 
@@ -79,6 +83,7 @@ impl Export {
             let columns = texts(&header["columnNames"]).zip(texts(&header["columnTypes"]));
             return ParquetExport::start(columns).map(Self::Parquet);
         }
+
         let is_raw = output == Output::RawCsv;
         outln!(
             "{}",

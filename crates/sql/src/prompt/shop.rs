@@ -32,12 +32,13 @@ const END: &str = "DROP STREAM shop_mismatches DELETE TOPIC; DROP STREAM shop_ch
 
 const INVOICES: i64 = 600;
 const STORES: [&str; 3] = ["Kiel", "Jena", "Ulm"];
-const OPENS: i64 = 1_777_622_400_000;
-const PATIENCE: Duration = Duration::from_secs(90);
+/// The time of the first invoice, in milliseconds since the epoch.
+const OPENING_TIME: i64 = 1_777_622_400_000;
+const RESULT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the amounts of an invoice and its bill, in cents. One bill in 50 is wrong, and one in 60 is
 /// missing.
-fn case(number: i64) -> (i64, Option<i64>) {
+fn amounts(number: i64) -> (i64, Option<i64>) {
     let amount = 150 + number * 7919 % 9000;
     let bill = match number {
         _ if number % 60 == 7 => None,
@@ -55,7 +56,7 @@ fn euros(cents: i64) -> String {
 enum DemoError {
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// What the server said about a statement or a row.
+    /// The server's error for a statement or a row.
     #[error("{0}")]
     Refused(String),
     #[error("{sql}\nstill returns an unexpected result: {rows:?}")]
@@ -91,6 +92,7 @@ impl Shop {
     async fn rows(&self, sql: &str) -> Result<Vec<Vec<String>>, DemoError> {
         let mut answers = self.0.stream("/query-stream", &json!({"sql": sql})).await?;
         let mut rows = Vec::new();
+        // The first line is the header.
         answers.line().await?;
         while let Some(line) = answers.line().await? {
             rows.push(table::cells(&line).map_err(|_| DemoError::Refused(line))?);
@@ -102,15 +104,15 @@ impl Shop {
     async fn until(
         &self,
         sql: &str,
-        right: impl Fn(&[Vec<String>]) -> bool,
+        is_expected: impl Fn(&[Vec<String>]) -> bool,
     ) -> Result<Vec<Vec<String>>, DemoError> {
         let began = Instant::now();
         loop {
             let rows = self.rows(sql).await?;
-            if right(&rows) {
+            if is_expected(&rows) {
                 return Ok(rows);
             }
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > RESULT_TIMEOUT {
                 return Err(DemoError::WrongResult { sql: sql.to_owned(), rows });
             }
             tokio::time::sleep(Duration::from_millis(250)).await;
@@ -121,28 +123,34 @@ impl Shop {
         outln!("{BEGIN}\n");
         self.run(BEGIN).await?;
         let began = Instant::now();
+
+        // Compute the expected results.
         let (mut sales, mut mismatches) = (BTreeMap::<&str, (i64, i64)>::new(), 0);
         for number in 0..INVOICES {
-            let (amount, bill) = case(number);
+            let (amount, bill) = amounts(number);
             let (count, total) = sales.entry(STORES[(number % 3) as usize]).or_default();
-            (*count, *total) = (*count + 1, *total + amount);
+            *count += 1;
+            *total += amount;
             mismatches += usize::from(bill != Some(amount));
         }
-        let time = |number: i64| OPENS + number * 12_000;
+
+        // Insert the invoices and bills, and wait until each bill is joined with its invoice.
+        let time = |number: i64| OPENING_TIME + number * 12_000;
         let invoice = |number: i64| {
             let store = STORES[(number % 3) as usize];
-            json!({"id": format!("i{number}"), "store": store, "amount": euros(case(number).0), "sold": time(number)})
+            json!({"id": format!("i{number}"), "store": store, "amount": euros(amounts(number).0), "sold": time(number)})
         };
         let bill = |number: i64| {
-            let amount = case(number).1?;
+            let amount = amounts(number).1?;
             Some(json!({"id": format!("i{number}"), "amount": euros(amount), "paid": time(number) + 60_000}))
         };
         self.insert("shop_invoices", (0..INVOICES).map(invoice)).await?;
         self.insert("shop_bills", (0..INVOICES).filter_map(bill)).await?;
-        let paid = (0..INVOICES).filter(|number| case(*number).1.is_some()).count();
+        let paid = (0..INVOICES).filter(|number| amounts(*number).1.is_some()).count();
         self.until("SELECT id FROM shop_checked;", |rows| rows.len() >= paid).await?;
+
         // Advance stream time by two days, so that the join windows close.
-        let late = OPENS + 2 * 86_400_000;
+        let late = OPENING_TIME + 2 * 86_400_000;
         self.insert(
             "shop_invoices",
             [json!({"id": "late", "store": "Kiel", "amount": "1.00", "sold": late})].into_iter(),
@@ -151,6 +159,7 @@ impl Shop {
         self.insert("shop_bills", [json!({"id": "late", "amount": "1.00", "paid": late})].into_iter())
             .await?;
 
+        // Check the sales of each store. The late invoice adds one euro in Kiel.
         let hours = "SELECT store, TIMESTAMPTOSTRING(windowstart, 'HH:mm', 'UTC') AS hour, invoices, total FROM shop_sales;";
         let rows = self
             .until(hours, |rows| {
@@ -158,8 +167,8 @@ impl Shop {
             })
             .await?;
         for (store, (count, cents)) in &sales {
-            let own = rows.iter().filter(|row| row[0] == *store);
-            let found = own.fold((0, 0), |(count, cents), row| {
+            let store_rows = rows.iter().filter(|row| row[0] == *store);
+            let found = store_rows.fold((0, 0), |(count, cents), row| {
                 let amount = row[3].replace('.', "").parse::<i64>().unwrap_or(0);
                 (count + row[2].parse::<i64>().unwrap_or(0), cents + amount)
             });
@@ -170,10 +179,13 @@ impl Shop {
         }
         outln!("{hours}");
         table::print(&["Store", "Hour", "Invoices", "Total"], &rows);
+
+        // Check the invoices whose bill is wrong or missing.
         let wrong = "SELECT id, store, invoice, bill FROM shop_mismatches;";
         let rows = self.until(wrong, |rows| rows.len() == mismatches).await?;
         outln!("\n{wrong}");
         table::print(&["Invoice", "Store", "Amount", "Bill"], &rows);
+
         outln!(
             "\nRight: {INVOICES} invoices, {mismatches} of them without their bill or with a wrong one, in {:.1} s.",
             began.elapsed().as_secs_f64()
@@ -187,7 +199,7 @@ pub async fn shop(url: &str) -> bool {
     shop_until(url, async {}).await
 }
 
-/// Like [`shop`], but its queries and topics are removed only after `end`.
+/// Like [`shop`], but after a successful run the demo's queries and topics stay until `end` completes.
 pub async fn shop_until(url: &str, end: impl Future<Output = ()>) -> bool {
     let outcome = async {
         let shop = Shop(Address::parse(url)?);

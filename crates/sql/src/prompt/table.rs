@@ -3,7 +3,7 @@
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
-/// A value as a cell; null stays visible.
+/// Formats a value as a cell. A null is shown as `null`.
 fn cell(value: &Json) -> String {
     match value {
         Json::String(text) => text.clone(),
@@ -11,7 +11,7 @@ fn cell(value: &Json) -> String {
     }
 }
 
-/// The cells of a row as it comes from the server; numbers keep their digits.
+/// Parses a row, which is a JSON array, into cells. Numbers are copied as text, so that they keep their digits.
 pub(super) fn cells(row: &str) -> serde_json::Result<Vec<String>> {
     let text =
         |raw: &RawValue| serde_json::from_str::<String>(raw.get()).unwrap_or_else(|_| raw.get().to_owned());
@@ -27,7 +27,7 @@ fn line(cells: &[String], widths: &[usize]) -> String {
     padded.collect::<Vec<_>>().join(" | ").trim_end().to_owned()
 }
 
-/// Makes the control characters in another user's text visible. A terminal would execute them.
+/// Escapes the control characters in text that another user may have written, because a terminal would execute them.
 pub(super) fn escaped(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for letter in text.replace("\r\n", "\n").chars() {
@@ -52,12 +52,14 @@ fn widths(columns: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
     (0..columns.len()).map(width).collect()
 }
 
-/// A whole table as text.
+/// Formats a whole table, with its heading.
 pub(super) fn format(columns: &[&str], rows: &[Vec<String>]) -> String {
     let widths = widths(columns, rows);
     let names: Vec<String> = columns.iter().map(|name| (*name).to_owned()).collect();
     let mut text = format!("{}\n{}\n", line(&names, &widths), rule(&widths));
-    rows.iter().for_each(|row| text.push_str(&(line(row, &widths) + "\n")));
+    for row in rows {
+        text.push_str(&(line(row, &widths) + "\n"));
+    }
     text
 }
 
@@ -65,19 +67,23 @@ pub(super) fn print(columns: &[&str], rows: &[Vec<String>]) {
     print!("{}", format(columns, rows));
 }
 
-/// A pull query's column widths are computed from its first rows, up to this many bytes or rows.
-const MEASURED: (usize, usize) = (4 << 20, 1000);
+/// A pull query's column widths are computed from its first rows, up to this many bytes.
+const MEASURED_BYTES_MAX: usize = 4 << 20;
+/// The most rows from which a pull query's column widths are computed.
+const MEASURED_ROWS_MAX: usize = 1000;
 
-/// The results of a query. Those of a push query are printed as they come.
+/// Prints the rows of a query as a table. The rows of a push query are printed as they arrive, with column widths that
+/// follow from the types.
 pub(super) struct Live {
     columns: Vec<String>,
     widths: Vec<usize>,
-    /// Rows that wait until the widths are known, and their size.
+    /// The rows that are buffered until the column widths are known, and their size in bytes. `None` once rows are
+    /// printed directly.
     waiting: Option<(Vec<Vec<String>>, usize)>,
 }
 
 impl Live {
-    pub(super) fn new(header: &Json, goes_on: bool) -> Self {
+    pub(super) fn new(header: &Json, is_push_query: bool) -> Self {
         let columns: Vec<String> = header["columnNames"].as_array().into_iter().flatten().map(cell).collect();
         let types = header["columnTypes"].as_array().into_iter().flatten();
         let width = |kind: &Json| match kind.as_str().unwrap_or_default() {
@@ -90,10 +96,11 @@ impl Live {
             .zip(types.map(width))
             .map(|(name, width)| width.max(name.chars().count()))
             .collect();
-        if goes_on {
+
+        if is_push_query {
             outln!("{}\n{}", line(&columns, &widths), rule(&widths));
         }
-        Self { columns, widths, waiting: (!goes_on).then(Default::default) }
+        Self { columns, widths, waiting: (!is_push_query).then(Default::default) }
     }
 
     pub(super) fn row(&mut self, cells: Vec<String>) {
@@ -102,12 +109,12 @@ impl Live {
         };
         *bytes += cells.iter().map(String::len).sum::<usize>();
         waiting.push(cells);
-        if *bytes > MEASURED.0 || waiting.len() == MEASURED.1 {
+        if *bytes > MEASURED_BYTES_MAX || waiting.len() == MEASURED_ROWS_MAX {
             self.flush();
         }
     }
 
-    /// Prints the rows that wait.
+    /// Computes the column widths from the buffered rows, and prints those rows with the heading.
     pub(super) fn flush(&mut self) {
         if let Some((waiting, _)) = self.waiting.take() {
             let columns: Vec<&str> = self.columns.iter().map(String::as_str).collect();

@@ -1,4 +1,4 @@
-//! Every property takes effect, gets a warning, or is refused.
+//! Validates properties. Every property takes effect, gets a warning, or is refused, so none is silently ignored.
 
 use formats::regex::Regex;
 
@@ -12,6 +12,7 @@ pub(crate) const SKIP_UNDECODABLE: &str = "ksql.query.standard.skip.undecodable"
 pub(crate) const STANDARD_LISTENER: &str = "postgres.listener";
 pub(crate) const EAGER_OUTER_JOIN: &str = "ksql.query.outer.join.eager";
 
+/// The properties whose value is `true` or `false`.
 const FLAGS: [&str; 10] = [
     EAGER_OUTER_JOIN,
     SKIP_UNDECODABLE,
@@ -24,7 +25,7 @@ const FLAGS: [&str; 10] = [
     "ksql.query.pull.stream.enabled",
     "ksql.query.pull.table.scan.enabled",
 ];
-/// A request cannot set these.
+/// The properties that only the server's configuration can set, and a request cannot.
 const SERVER_ONLY: [&str; 17] = [
     limits::SHARED_MEMORY.0,
     STANDARD_LISTENER,
@@ -61,7 +62,8 @@ const INERT: [&str; 14] = [
     "enable.auto.commit",
     "receive.buffer.bytes",
 ];
-/// Prefixes of properties that restrict access or say where data goes. They are refused unless they switch their feature off.
+/// Prefixes of unsupported properties that restrict access or say where data goes. Ignoring one would be unsafe, so it
+/// is refused unless its value switches the feature off.
 const GUARDED: [&str; 8] = [
     "authentication.",
     "ksql.authentication.",
@@ -73,6 +75,7 @@ const GUARDED: [&str; 8] = [
     "ksql.timestamp.throw.on.invalid",
 ];
 
+/// Returns the name of a property without the prefix `ksql.streams.`.
 pub(crate) fn bare(name: &str) -> &str {
     name.strip_prefix("ksql.streams.").unwrap_or(name)
 }
@@ -105,6 +108,7 @@ fn is_effective(name: &str, value: &str) -> Result<bool> {
         || name == "listeners" && value.contains("https:")
         || matches!(name, "ksql.insert.into.values.enabled" | "ksql.pull.queries.enable")
             && is_one_of(&["false"]);
+
     let is_valid = match bare(name) {
         _ if is_guarded => {
             return Err(Error::statement(format!(
@@ -146,6 +150,7 @@ fn is_effective(name: &str, value: &str) -> Result<bool> {
             value.trim().parse::<u32>().is_ok()
         }
         "application.id" => return Ok(false),
+        // The stream processing library knows which of the remaining properties it uses.
         name => {
             let unused = streams::Streams::builder("", "")
                 .set(name, value)
@@ -155,6 +160,7 @@ fn is_effective(name: &str, value: &str) -> Result<bool> {
                 .map_err(|error| Error::statement(error.to_string()));
         }
     };
+
     if is_valid {
         Ok(true)
     } else {
@@ -167,11 +173,13 @@ pub(crate) fn server(name: &str, value: &str) -> Result<Option<String>> {
     Ok((!is_effective(name, value)?).then(|| format!("The property '{name}' has no effect.")))
 }
 
-/// Checks a property of SET or of a request, where an unknown name is an error.
+/// Checks a property of SET or of a request. Returns a warning if it has no effect. Unlike for the server, an unknown
+/// name is an error.
 pub(crate) fn session(name: &str, value: &str) -> Result<Option<String>> {
     if bare(name) == LOG_VALUES {
         return Ok(Some(format!("The property '{name}' has no effect.")));
     }
+
     if SERVER_ONLY.contains(&bare(name))
         || ["ksql.logging.processing.", session_limits::PREFIX]
             .iter()
@@ -183,6 +191,7 @@ pub(crate) fn session(name: &str, value: &str) -> Result<Option<String>> {
             "The property '{name}' can only be set when the server starts."
         )));
     }
+
     let warning = server(name, value)?;
     if warning.is_some() && !INERT.iter().any(|prefix| bare(name).starts_with(prefix)) {
         let near =

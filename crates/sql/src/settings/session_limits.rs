@@ -4,11 +4,11 @@ use super::property_validation::bare;
 use super::{Properties, limits};
 use crate::error::{Error, Result};
 
-/// With the name of a property, sets its maximum.
+/// The server's property with this prefix and the name of another property sets the maximum of that other property.
 pub(super) const PREFIX: &str = "ksql.session.max.";
 pub(super) const DENYLIST: &str = "ksql.properties.overrides.denylist";
 
-/// The default maxima. A larger value of the server's own raises them.
+/// The default maximum of each property. If the server itself uses a larger value, that value is the maximum.
 const MAXIMA: [(&str, u64); 10] = [
     ("batch.size", 4 << 20),
     ("buffer.memory", 64 << 20),
@@ -22,7 +22,7 @@ const MAXIMA: [(&str, u64); 10] = [
     ("statestore.cache.max.bytes", 128 << 20),
 ];
 
-/// The one name of a property that has several spellings.
+/// Returns the canonical name of a property that has several spellings.
 fn canonical(name: &str) -> &str {
     let name = bare(name);
     match ["main.consumer.", "consumer.", "producer."].iter().find_map(|prefix| name.strip_prefix(prefix)) {
@@ -38,12 +38,17 @@ pub(super) fn has_maximum(name: &str) -> bool {
 
 /// Returns the maximum of a property if `value` is above it.
 pub(crate) fn exceeded_maximum(server: &Properties, name: &str, value: &str) -> Option<u64> {
-    let (name, number) = (canonical(name), |text: &str| text.trim().parse::<u64>().ok());
+    let number = |text: &str| text.trim().parse::<u64>().ok();
+    let name = canonical(name);
     let (_, default) = MAXIMA.iter().find(|(known, _)| *known == name)?;
-    let own =
-        server.0.iter().filter(|(own, _)| canonical(own) == name).filter_map(|(_, value)| number(value));
-    let maximum =
-        own.fold(server.get(&format!("{PREFIX}{name}")).and_then(number).unwrap_or(*default), u64::max);
+
+    let configured_maximum = server.get(&format!("{PREFIX}{name}")).and_then(number).unwrap_or(*default);
+    let server_values = server
+        .0
+        .iter()
+        .filter(|(spelling, _)| canonical(spelling) == name)
+        .filter_map(|(_, value)| number(value));
+    let maximum = server_values.fold(configured_maximum, u64::max);
     (number(value)? > maximum).then_some(maximum)
 }
 
@@ -58,16 +63,19 @@ pub(crate) fn warning(server: &Properties, name: &str, value: &str) -> Option<St
 
 /// Checks a property of a session against the properties of the server.
 pub(crate) fn check(server: &Properties, name: &str, value: &str, is_administrator: bool) -> Result<()> {
-    let own = canonical(name);
-    if server.get(DENYLIST).is_some_and(|list| list.split(',').any(|denied| canonical(denied.trim()) == own))
+    let canonical_name = canonical(name);
+    if server
+        .get(DENYLIST)
+        .is_some_and(|list| list.split(',').any(|denied| canonical(denied.trim()) == canonical_name))
     {
         return Err(Error::statement(format!("The property '{name}' is in the server's {DENYLIST}.")));
     }
+
     let is_in_memory = |store: &str| store.trim().eq_ignore_ascii_case("in_memory");
-    if own == "default.dsl.store"
+    if canonical_name == "default.dsl.store"
         && is_in_memory(value)
         && !is_administrator
-        && !server.get(own).is_some_and(is_in_memory)
+        && !server.get(canonical_name).is_some_and(is_in_memory)
     {
         return Err(Error::statement(
             "Stores in memory have no size limit, so choosing them needs Alter on the cluster.",
