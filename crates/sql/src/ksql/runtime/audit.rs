@@ -6,7 +6,7 @@ use crate::ksql::engine::Engine;
 use crate::server::owners;
 use crate::syntax::statement::Statement;
 
-/// Longer names are truncated.
+/// The most bytes of a name that the audit log shows. Longer names are truncated.
 const NAME_MAX: usize = 249;
 
 /// A statement that may change something.
@@ -29,6 +29,7 @@ impl Change {
         let query = |verb: &str, id: &Option<String>| {
             format!("{verb} {}", id.as_deref().map_or_else(|| "ALL".to_owned(), quoted))
         };
+
         let action = match statement {
             Statement::Create(create) => source(
                 if create.or_replace { "CREATE OR REPLACE" } else { "CREATE" },
@@ -56,12 +57,14 @@ impl Change {
             Statement::DropConnector { name, .. } => format!("DROP CONNECTOR {}", quoted(name)),
             _ => return None,
         };
+
         let mut change = Self { action, topics: BTreeSet::new(), queries: BTreeSet::new() };
         change.add_resources(statement, engine, None);
         Some(change)
     }
 
-    /// Adds what the statement refers to in this state. `started` is the query that it has started.
+    /// Adds the topics and queries that the statement refers to in `engine`. `started` is the id of the query that the
+    /// statement has started.
     pub(crate) fn add_resources(&mut self, statement: &Statement, engine: &Engine, started: Option<&str>) {
         let (name, id) = match statement {
             Statement::Create(create) => (Some(&create.name), started),
@@ -73,9 +76,11 @@ impl Change {
             Statement::AlterQuery { id, .. } => (None, Some(id.as_str())),
             _ => return,
         };
+
         self.topics.extend(
             name.and_then(|name| engine.catalog.sources.get(name)).map(|source| source.topic.clone()),
         );
+
         let affected = engine.queries.values().filter(|query| match statement {
             Statement::Terminate(None) | Statement::Pause(None) | Statement::Resume(None) => true,
             Statement::Drop { name, .. } => query.sink.name == *name,

@@ -16,15 +16,16 @@ use crate::server::results::Results;
 use crate::server::session::Session;
 use crate::syntax::statement::{Query, Statement};
 
-/// What a query would do.
+/// The result of EXPLAIN: what a query would do.
 pub(crate) struct Explained {
     pub(crate) schema: Schema,
     pub(crate) outline: Step,
     pub(crate) sources: Vec<String>,
-    /// Of a push query.
+    /// The streaming plan of a push query. `None` for a pull query.
     pub(crate) planned: Option<crate::ksql::streaming_query::Planned>,
 }
 
+/// Plans a pull query for the caller of `session`.
 pub(crate) fn plan_pull(query: &Query, engine: &Engine, session: &Session) -> Result<(Plan, Schema)> {
     crate::ksql::pull_plan::plan(query, &engine.catalog, &engine.properties, &|source| {
         session.caller.sees_topic(&source.topic)
@@ -40,8 +41,8 @@ impl Server {
         Ok(engine)
     }
 
-    /// Whether a statement is a pull query whose names or constructs ksqlDB's dialect does not know. One that is denied, or that
-    /// fails for a limit or the state of its tables, is not.
+    /// Whether a statement is a pull query whose names or constructs ksqlDB's dialect does not know. Returns `false`
+    /// for a query that is denied, or that fails because of a limit or the state of its tables.
     pub(crate) async fn cannot_plan(&self, statement: &Statement, session: &Session) -> bool {
         let Statement::Select(query) = statement else { return false };
         if query.emit.is_some() {
@@ -50,11 +51,13 @@ impl Server {
         let Ok(engine) = self.engine_for(query, session).await else {
             return false;
         };
+
         let tenant = self.0.tenants.of_session(session).await;
         let _turn = tenant.turn().await;
         plan_pull(query, &engine, session).is_err()
     }
 
+    /// Starts a query: a push query if it has EMIT, and a pull query otherwise.
     pub(crate) async fn query(
         &self,
         query: &Query,
@@ -64,6 +67,7 @@ impl Server {
         let engine = self.engine_for(query, session).await?;
         self.check_properties(session)?;
         let tenant = self.0.tenants.of_session(session).await;
+
         let mut results = if query.emit.is_none() {
             let (plan, schema) = {
                 let _turn = tenant.turn().await;
@@ -78,15 +82,19 @@ impl Server {
             let slot = tenant.slot().await?;
             // If the client leaves meanwhile, the query must still get far enough to clean up after itself.
             let (server, query) = (self.clone(), query.clone());
-            let shown = (text.to_owned(), session.user.as_ref().map(|user| user.principal.clone()));
-            tokio::spawn(async move { server.push(&query, &engine, shown, tenant.quotas, slot).await })
-                .await
-                .map_err(|error| Error::server(error.to_string()))??
+            let sql_and_owner = (text.to_owned(), session.user.as_ref().map(|user| user.principal.clone()));
+            tokio::spawn(
+                async move { server.push(&query, &engine, sql_and_owner, tenant.quotas, slot).await },
+            )
+            .await
+            .map_err(|error| Error::server(error.to_string()))??
         };
+
         results.limit = query.limit;
         Ok(results)
     }
 
+    /// Plans a query without running it.
     pub(crate) async fn explain(&self, query: &Query, session: &Session) -> Result<Explained, Rejection> {
         let engine = self.engine_for(query, session).await?;
         let sources = query
@@ -96,9 +104,10 @@ impl Server {
             .collect::<std::collections::BTreeSet<_>>()
             .into_iter()
             .collect();
+
         let tenant = self.0.tenants.of_session(session).await;
         let _turn = tenant.turn().await;
-        let push = || {
+        let plan_push = || {
             crate::ksql::streaming_query::plan(
                 query,
                 &engine.catalog,
@@ -111,8 +120,8 @@ impl Server {
                 return Ok(Explained { schema, outline: plan.outline(), sources, planned: None });
             }
             // As in ksqlDB, a query that needs EMIT can be explained without it.
-            Some(Err(error)) => push().map_err(|_| error)?,
-            None => push()?,
+            Some(Err(error)) => plan_push().map_err(|_| error)?,
+            None => plan_push()?,
         };
         Ok(Explained {
             schema: planned.schema.clone(),

@@ -1,6 +1,6 @@
 //! Deletes the rows that a dropped table has left in its topic, when a table of that name is created there again.
 //!
-//! They get tombstones, so that the topic's other consumers delete them too.
+//! The rows get tombstones, so that the topic's other consumers delete them too.
 //!
 //! Invariant: nothing is deleted unless every row was the dropped table's. The topic had none before that table, no other query
 //! wrote it, and no row was added after the DROP.
@@ -21,10 +21,11 @@ use crate::server::topic_scan::{Ranges, TopicScan};
 use crate::server::{Server, topics, unreachable};
 use crate::syntax::statement::Kind;
 
-/// Entries of earlier formats do not tell whether a table's topic had records before it.
+/// The first format of command topic entries that records whether a table's topic had records before the table.
 const FIRST_FORMAT: u32 = 9;
-/// The memory for keys that wait for their tombstones. Beyond it, a key can get several.
+/// The memory for keys that wait for their tombstones. Beyond this limit, a key can get several tombstones.
 const KEY_BYTES_MAX: usize = 16 << 20;
+/// The estimated memory that a waiting key takes besides its own bytes.
 const BYTES_PER_KEY: usize = 128;
 
 /// A topic whose rows are those of one table.
@@ -38,11 +39,12 @@ pub(crate) struct TableTopic {
     ends: Option<Vec<i64>>,
 }
 
-/// By topic. Replayed from the command topic.
+/// The topics whose rows all belong to one table, by topic name. Replayed from the command topic.
 #[derive(Default)]
 pub(crate) struct TableTopics(BTreeMap<String, TableTopic>);
 
 impl TableTopics {
+    /// Tracks the topic of a new query if all its rows will be that query's, and forgets the topic otherwise.
     pub(crate) fn on_new_query(&mut self, query: &Persistent, entry: &Entry, engine: &Engine) {
         let sink = &query.sink;
         self.0.remove(&sink.topic);
@@ -57,6 +59,7 @@ impl TableTopics {
         }
     }
 
+    /// Remembers the end offsets of dropped tables that an entry of the command topic records.
     pub(crate) fn on_entry(&mut self, entry: &Entry) {
         for (topic, ends) in &entry.dropped_table_ends {
             if let Some(known) = self.0.get_mut(topic) {
@@ -72,7 +75,7 @@ impl TableTopics {
     }
 }
 
-/// Whether another query writes the topic of this one, and one of the two fills a table.
+/// Whether another query writes the same topic as `query`, and at least one of the two fills a table.
 pub(crate) fn shares_table_topic(query: &Persistent, engine: &Engine) -> bool {
     engine.queries.values().any(|other| {
         other.id != query.id
@@ -85,7 +88,7 @@ pub(crate) fn shares_table_topic(query: &Persistent, engine: &Engine) -> bool {
 type Rows = HashMap<(i32, Bytes), i64>;
 
 impl Server {
-    /// Stores where the records of a dropped table end. Its query must have stopped.
+    /// Stores where the records of a dropped table end. The table's query must have stopped.
     pub(crate) async fn record_dropped_table(&self, table: &Source) -> Result<()> {
         if self.read(|state| state.table_topics.of(table)).is_none() {
             return Ok(());
@@ -97,7 +100,8 @@ impl Server {
         self.0.statements.write(&entry, |_, _, _| Ok(())).await.map(drop)
     }
 
-    /// Deletes the rows in `ranges` if all are those of a dropped table with the name of the new one. Returns its topic if so.
+    /// Deletes the rows in `ranges` if all belong to a dropped table with the same name as `table`. Returns the
+    /// dropped table's topic if they do, and `None` if nothing was deleted.
     pub(crate) async fn clear_dropped_table(
         &self,
         table: &Source,
@@ -110,6 +114,8 @@ impl Server {
         if topic.is_none_or(|topic| topic.id.to_string() != dropped.topic_id) {
             return Ok(None);
         }
+
+        // A row that was added after the DROP is not the dropped table's, so nothing may be deleted.
         let mut later = ranges.clone();
         for (range, end) in later.values_mut().zip(ends) {
             range.start = range.start.max(*end);
@@ -122,6 +128,8 @@ impl Server {
                 return Ok(None);
             }
         }
+
+        // Collect the keys that still have a row, and delete them in batches of bounded size.
         scan.add(ranges)?;
         let mut rows = Rows::new();
         let mut bytes = 0;
@@ -145,6 +153,7 @@ impl Server {
         Ok(Some(dropped))
     }
 
+    /// Writes a tombstone for each row, and waits until all are acknowledged.
     async fn delete_rows(
         &self,
         table: &Source,
@@ -154,6 +163,7 @@ impl Server {
     ) -> Result<()> {
         let topic = table.topic.as_str();
         quotas.pace(QuotaType::Produce, rows.keys().map(|(_, key)| key.len()).sum()).await;
+
         let mut deliveries = Vec::new();
         for ((partition, key), timestamp) in rows {
             if self.read(|state| state.table_topics.0.get(topic) != Some(dropped)) {
@@ -161,10 +171,11 @@ impl Server {
                     "Another statement has begun to write the topic '{topic}'."
                 )));
             }
-            // With the row's timestamp, it does not advance the event time of the topic's readers.
+            // With the row's timestamp, the tombstone does not advance the event time of the topic's readers.
             let tombstone = Record::new(topic).key(key).partition(partition).timestamp(timestamp);
             deliveries.push(self.0.producer.send(tombstone).await.map_err(unreachable)?);
         }
+
         for delivery in deliveries {
             delivery.await.map_err(unreachable)?;
         }

@@ -25,6 +25,7 @@ pub(crate) fn status(statement: &Statement, text: &str, outcome: &Outcome) -> Js
             &[("queryId", json!(outcome.query)), ("wasTerminated", true.into())],
         );
     }
+
     let (kind, name, action) = match statement {
         Statement::Create(create) => (create.kind.word(), create.name.clone(), "create"),
         Statement::CreateType { name, .. } => ("type", name.clone(), "create"),
@@ -38,6 +39,7 @@ pub(crate) fn status(statement: &Statement, text: &str, outcome: &Outcome) -> Js
         Statement::InsertSelect { target, .. } => ("stream", target.clone(), "create"),
         _ => ("query", outcome.query.clone().unwrap_or_default(), "execute"),
     };
+
     let status = json!({"status": "SUCCESS", "message": outcome.message, "queryId": outcome.query});
     let id = format!("{kind}/`{name}`/{action}");
     entity(
@@ -47,6 +49,7 @@ pub(crate) fn status(statement: &Statement, text: &str, outcome: &Outcome) -> Js
     )
 }
 
+/// Returns an entity of the `@type` `kind` for the statement `text`, with the given fields and no warnings.
 pub(crate) fn entity(kind: &str, text: &str, fields: &[(&str, Json)]) -> Json {
     let mut all = json!({"@type": kind, "statementText": text});
     if let Json::Object(all) = &mut all {
@@ -117,6 +120,7 @@ async fn assert(
 ) -> Result<Json> {
     let deadline =
         std::time::Instant::now() + std::time::Duration::from_millis(timeout.unwrap_or(1000).max(0) as u64);
+
     loop {
         let (found, entity_kind, fields, shown) = match what {
             Assert::Topic { topic, settings } => {
@@ -143,6 +147,7 @@ async fn assert(
                 (found, "assert_schema", vec![("subject", json!(subject)), ("id", json!(id))], shown)
             }
         };
+
         if found == exists {
             let mut fields = fields;
             fields.push(("exists", exists.into()));

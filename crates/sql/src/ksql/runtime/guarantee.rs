@@ -1,4 +1,5 @@
-//! The processing guarantee of a new persistent query. It is stored with the statement, so that the query keeps it.
+//! The processing guarantee of a new persistent query. The guarantee is stored with the statement, so that the query
+//! keeps it.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,11 +14,13 @@ use crate::server::{Server, internal_topics, unreachable};
 pub(crate) const PROPERTY: &str = "processing.guarantee";
 pub(crate) const EXACTLY_ONCE: &str = "exactly_once_v2";
 const AT_LEAST_ONCE: &str = "at_least_once";
-/// A cluster with too few brokers for its transaction log never gets a coordinator.
+/// How long to wait for a transaction coordinator. A cluster with too few brokers for its transaction log never gets
+/// one.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Server {
-    /// Returns the guarantee of a query whose properties name none, and a warning if that is not the best one.
+    /// Returns the guarantee of a query whose properties name none, and a warning if the cluster does not allow
+    /// exactly-once.
     pub(crate) async fn default_guarantee(
         &self,
         query: &Persistent,
@@ -26,6 +29,7 @@ impl Server {
         if let Some(replaced) = replaced {
             return Ok((replaced.properties.get(PROPERTY).unwrap_or(AT_LEAST_ONCE).to_owned(), None));
         }
+
         let application = internal_topics::application(&self.0.options.service_id, &query.id);
         let Some(refusal) = self.refusal_of_transactions(&application).await? else {
             return Ok((EXACTLY_ONCE.to_owned(), None));
@@ -37,10 +41,12 @@ impl Server {
         Ok((AT_LEAST_ONCE.to_owned(), Some(warning)))
     }
 
+    /// Probes whether the cluster allows transactions for an application. Returns the reason if it refuses them.
     pub(crate) async fn refusal_of_transactions(&self, application: &str) -> Result<Option<String>> {
         if self.0.has_transactions.load(Ordering::Relaxed) {
             return Ok(None);
         }
+
         // ACLs may name a prefix of the query's own transactional ids.
         let id = format!("{application}-probe");
         let mut options = self.0.client.producer();
@@ -60,6 +66,7 @@ impl Server {
                 return Ok(Some("it has no transaction coordinator".to_owned()));
             }
         };
+
         let is_refusal = matches!(error, client::Error::Unsupported(_))
             || matches!(
                 error.code(),

@@ -10,7 +10,7 @@ use crate::syntax::statement::{Create, Emit, Statement};
 
 pub(crate) const PROPERTY: &str = "ksql.queries.file";
 
-/// Makes the default of a persistent query explicit.
+/// Adds EMIT CHANGES, the default of a persistent query, so that statements compare equal with and without it.
 fn with_emit(mut statement: Statement) -> Statement {
     match &mut statement {
         Statement::InsertSelect { query, .. } | Statement::Create(Create { query: Some(query), .. }) => {
@@ -52,13 +52,18 @@ impl Server {
         self.0.properties.get(PROPERTY).filter(|file| !file.is_empty())
     }
 
+    /// Executes the statements of the queries file that are not yet in effect, and warns of running queries that the
+    /// file lacks.
     pub(crate) async fn run_queries_file(&self) -> Result<()> {
         let Some(file) = self.queries_file() else { return Ok(()) };
         let failed = |message: String| Error::statement(format!("{PROPERTY} {file}: {message}"));
         let bytes = std::fs::read(file).map_err(|error| failed(error.to_string()))?;
         let text = base::text::decode(&bytes).map_err(|error| failed(error.to_string()))?;
         let pieces = crate::syntax::parser::split(&text).map_err(|error| failed(error.explain(&text)))?;
-        let (mut session, mut listed) = (Session { is_startup: true, ..Session::default() }, Vec::new());
+
+        // INSERT statements are deferred, because they are checked against the queries that the whole file leaves out.
+        let mut session = Session { is_startup: true, ..Session::default() };
+        let mut listed = Vec::new();
         let mut inserts = Vec::new();
         for piece in pieces {
             let (line, _) = crate::error::place(&text, piece.start);
@@ -72,6 +77,7 @@ impl Server {
                     "the file can only contain CREATE, INSERT INTO … SELECT, SET and DEFINE",
                 )));
             }
+
             listed.push(with_emit(statement.clone()));
             if matches!(statement, Statement::InsertSelect { .. }) {
                 inserts.push((statement, sql, session.clone(), failed));
@@ -79,6 +85,7 @@ impl Server {
                 self.execute_once(&statement, &sql, &mut session).await.map_err(failed)?;
             }
         }
+
         let engine = self.engine(&session);
         let advice = format!("is not in {file}, and keeps running; start without {PROPERTY} to terminate it");
         let mut unlisted: Vec<_> = engine
@@ -87,6 +94,7 @@ impl Server {
             .filter_map(|query| Some((&query.id, parse(&query.sql, &engine)?)))
             .collect();
         unlisted.retain(|(_, statement)| !listed.contains(statement));
+
         for (statement, sql, mut session, failed) in inserts {
             // An edited INSERT would run beside its earlier version, and write the same records again.
             let earlier = unlisted.iter().find(|(_, other)| target(other) == target(&statement));
@@ -95,10 +103,14 @@ impl Server {
             }
             self.execute_once(&statement, &sql, &mut session).await.map_err(failed)?;
         }
-        unlisted.iter().for_each(|(id, _)| tracing::warn!("the query {id} {advice}"));
+
+        for (id, _) in &unlisted {
+            tracing::warn!("the query {id} {advice}");
+        }
         Ok(())
     }
 
+    /// Executes a statement unless it is already in effect.
     async fn execute_once(&self, statement: &Statement, sql: &str, session: &mut Session) -> Result<()> {
         let is_done = || self.read(|state| is_in_effect(statement, &state.engine));
         // Another server may execute the same file at the same time.

@@ -21,8 +21,9 @@ async fn timestamps(admin: &Admin, source: &Source, record: OffsetSpec) -> Vec<i
 /// Returns a note for a query that starts at the earliest offsets. The broker knows nothing of TIMESTAMP columns, for which the
 /// planner has a note of its own.
 pub(crate) async fn note(admin: &Admin, query: &Persistent) -> Option<String> {
-    let sources =
-        |kind| query.planned.reads.iter().filter(move |one| one.kind == kind && one.timestamp.is_none());
+    let sources = |kind| {
+        query.planned.reads.iter().filter(move |source| source.kind == kind && source.timestamp.is_none())
+    };
     for table in sources(Kind::Table) {
         for stream in sources(Kind::Stream) {
             let oldest_record = timestamps(admin, stream, OffsetSpec::Timestamp(0)).await.into_iter().min();

@@ -1,5 +1,5 @@
-//! An inserted key names its schema where the topic's keys do. A prefix is part of a key's bytes, so it
-//! decides the partition, and which records compaction takes for the same key.
+//! Puts the schema id of an inserted key where the topic's other keys have theirs: in a prefix or in a header. A
+//! prefix is part of a key's bytes, so it decides the partition, and which records compaction takes for the same key.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,6 +29,7 @@ pub(crate) enum KeyFraming {
 }
 
 impl KeyFraming {
+    /// Moves the schema id of the record's key from its prefix to a header, if this framing asks for that.
     pub(crate) fn apply(self, mut record: Record) -> Result<Record> {
         let (Self::Header(kind), Some(key)) = (self, &mut record.key) else { return Ok(record) };
         let body = Frame::parse(key, None).and_then(|frame| match kind {
@@ -47,7 +48,7 @@ struct Sample {
     has_header: bool,
 }
 
-/// By topic, so that a script of INSERT statements does not read the topic for each.
+/// The recent samples by topic, so that a script of INSERT statements does not read the topic for each statement.
 #[derive(Default)]
 pub(crate) struct KeySamples(Mutex<HashMap<String, Sample>>);
 
@@ -69,10 +70,12 @@ impl Server {
         }
     }
 
+    /// Whether the last records of a topic have the schema id of their key in a header.
     async fn has_key_headers(&self, topic: &str) -> bool {
         if let Some(known) = self.0.key_samples.has_header(topic) {
             return known;
         }
+
         let found = tokio::time::timeout(SAMPLE_TIMEOUT, self.find_key_header(topic)).await;
         let found = found.unwrap_or_else(|elapsed| Err(Error::server(elapsed.to_string())));
         // The server may be allowed to write a topic that it cannot read.
@@ -84,6 +87,7 @@ impl Server {
             );
             false
         });
+
         self.0.key_samples.0.lock().insert(topic.to_owned(), Sample { taken_at: Instant::now(), has_header });
         has_header
     }

@@ -40,11 +40,11 @@ pub(crate) struct Health {
     pub(crate) state: &'static str,
     /// The last failure, which may quote a record.
     pub(crate) error: Option<String>,
-    /// Why the server has paused it.
+    /// Why the server has paused the query.
     pub(crate) reason: Option<String>,
-    /// Whether it has failed and is not restarted.
+    /// Whether the query has failed and is not restarted.
     pub(crate) is_stopped: bool,
-    /// The records that it has read on this server since its last start.
+    /// The records that the query has read on this server since its last start.
     pub(crate) processed: u64,
 }
 
@@ -65,6 +65,7 @@ pub(crate) struct Supervision {
     pub(crate) read_only: ReadOnlyTopics,
 }
 
+/// A handle to the task that runs this server's persistent queries.
 #[derive(Clone)]
 pub(crate) struct Queries {
     health: Arc<RwLock<BTreeMap<String, Health>>>,
@@ -76,7 +77,7 @@ pub(crate) struct Queries {
 }
 
 /// How long to wait for all servers to stop a query.
-const END_WITHIN: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Queries {
     pub(crate) fn start(
@@ -103,6 +104,7 @@ impl Queries {
             verdicts: BTreeMap::new(),
             ends,
         };
+
         let (stop, stopped) = watch::channel(false);
         let wake = Arc::new(Notify::new());
         tokio::spawn(runner.run(stopped, wake.clone()));
@@ -117,7 +119,7 @@ impl Queries {
     /// Waits until this server has stopped the queries that the state change numbered `change` terminated.
     pub(crate) async fn wait_for_stop(&self, change: u64) {
         let mut ended = self.ended.clone();
-        let _ = tokio::time::timeout(END_WITHIN, ended.wait_for(|ended| *ended >= change)).await;
+        let _ = tokio::time::timeout(STOP_TIMEOUT, ended.wait_for(|ended| *ended >= change)).await;
     }
 
     /// Ends all queries here and waits for their last commits.
@@ -135,7 +137,7 @@ impl Queries {
 /// Deletes the group of a terminated application, which waits until every server has left it.
 pub(crate) async fn delete_group(admin: &Admin, application: &str) {
     let begun = Instant::now();
-    while begun.elapsed() < END_WITHIN {
+    while begun.elapsed() < STOP_TIMEOUT {
         let deleted = admin.delete_consumer_groups(&[application]).await.remove(application);
         if deleted.is_none_or(|deleted| !is_in_use(&deleted)) {
             break;
@@ -159,8 +161,9 @@ struct Failure {
     error: String,
     delay: Duration,
     retry_at: Instant,
-    /// The plan, if a restart would fail in the same way. PAUSE and RESUME, or a replacement, try again.
+    /// The query's plan, if a restart would fail in the same way. PAUSE and RESUME, or a replacement, try again.
     stopped: Option<Arc<Planned>>,
+    /// Whether the query failed because a record was refused for its content.
     was_rejected: bool,
 }
 
@@ -182,11 +185,11 @@ const PROBATION: Duration = Duration::from_secs(15);
 struct Running {
     planned: Arc<Planned>,
     streams: Streams,
-    /// The quotas that it was started with, and their batch size.
+    /// The quotas that the query was started with, and their batch size.
     pacing: Option<(Arc<Quotas>, Option<usize>)>,
-    /// Those of its output topic, which it reads only at its start.
+    /// The configs that limit the records of the output topic. The query reads them only at its start.
     limits: Option<Vec<Option<String>>>,
-    /// The records that it had skipped at the last round.
+    /// The number of records that the query had skipped at the last round.
     rejected: u64,
 }
 
@@ -209,14 +212,15 @@ impl Running {
     }
 }
 
+/// The task that makes the running queries match the engine's state, in rounds of reconciliation.
 struct Runner {
     supervision: Supervision,
-    /// Of the queries that have an owner.
+    /// The last authorization result of each query that has an owner.
     verdicts: BTreeMap<String, Verdict>,
     failures: BTreeMap<String, Failure>,
     options: Secured<Options>,
     admin: Admin,
-    /// Stays the same across restarts.
+    /// The id of this server, which stays the same across restarts.
     server_id: u64,
     state: Shared<State>,
     processing_log: ProcessingLog,
@@ -224,12 +228,14 @@ struct Runner {
     running: BTreeMap<String, Running>,
     /// The tasks that close queries, and until when a round waits for each.
     stopping: BTreeMap<String, (JoinHandle<()>, tokio::time::Instant)>,
+    /// The sending side of [`Queries::ended`].
     ends: watch::Sender<u64>,
 }
 
 /// The interval between reconciliations, which also run on every state change.
-const ROUND: Duration = Duration::from_secs(2);
-/// A query stops only between records. One that takes longer than this no longer delays the others.
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a round waits for a query to stop, which it does only between records. A slower query no longer delays the
+/// others.
 const STOP_WAIT: Duration = Duration::from_secs(5);
 
 impl Runner {
@@ -242,9 +248,10 @@ impl Runner {
                 _ = stopped.wait_for(|stop| *stop) => break,
                 _ = changed.changed() => {}
                 () = wake.notified() => {}
-                () = tokio::time::sleep(ROUND) => {}
+                () = tokio::time::sleep(ROUND_INTERVAL) => {}
             }
         }
+
         for id in self.running.keys().cloned().collect::<Vec<_>>() {
             self.stop(&id);
         }
@@ -253,30 +260,38 @@ impl Runner {
         }
     }
 
+    /// Reconciles the running queries with the state as of the change numbered `change`.
     async fn round(&mut self, change: u64) {
         let mut wanted: Vec<Persistent> = self.state.read().engine.queries.values().cloned().collect();
+
         // The errors of a query that reads the processing log would feed it.
         for query in wanted.iter().filter(|query| {
             query.planned.reads.iter().all(|source| Some(&*source.topic) != self.processing_log.topic())
         }) {
             self.processing_log.write(&query.id, &query.planned.problems, self.supervision.owners.has_acls());
         }
+
+        // Stop the queries that were terminated, paused or replaced.
         let runs = |id: &str, planned: &Arc<Planned>| {
-            wanted.iter().any(|one| one.id == id && !one.is_paused && Arc::ptr_eq(&one.planned, planned))
+            wanted
+                .iter()
+                .any(|query| query.id == id && !query.is_paused && Arc::ptr_eq(&query.planned, planned))
         };
-        let over: Vec<String> = self
+        let obsolete: Vec<String> = self
             .running
             .iter()
             .filter(|(id, running)| !runs(id, &running.planned))
             .map(|(id, _)| id.clone())
             .collect();
-        for id in over {
+        for id in obsolete {
             self.stop(&id);
         }
         self.wait_for_stops().await;
-        // A paused or failed query has state too. One that is still stopping stays known until a later round.
+
+        // Delete the local state of terminated queries, including those that were paused or had failed. A query that
+        // is still stopping stays known until a later round.
         let mut health = self.health.read().clone();
-        health.retain(|id, _| wanted.iter().all(|one| one.id != *id));
+        health.retain(|id, _| wanted.iter().all(|query| query.id != *id));
         for (id, _) in health.extract_if(.., |id, _| !self.stopping.contains_key(id)) {
             let id = application(&self.options.service_id, &id);
             suspension::resume(|work| work == id);
@@ -284,20 +299,24 @@ impl Runner {
         }
         self.failures.retain(|id, failure| match &failure.stopped {
             Some(planned) => runs(id, planned),
-            None => wanted.iter().any(|one| one.id == *id && !one.is_paused),
+            None => wanted.iter().any(|query| query.id == *id && !query.is_paused),
         });
         if health.is_empty() {
             self.ends.send_replace(change);
         }
+
         self.check_owners(&wanted).await;
         self.check_topic_ids(&wanted).await;
         self.check_limits(&wanted).await;
         self.wait_for_stops().await;
+
+        // A source is older than the sources that are computed from it, so in this order a stopped query is known
+        // before its readers are visited.
         // A source is older than those that are computed from it.
         wanted.sort_by_key(|query| (query.planned.creates.is_none(), query.sink.id));
         let mut incomplete = BTreeMap::new();
         for query in wanted {
-            let status = self.looked_after(&query, &incomplete).await;
+            let status = self.supervise(&query, &incomplete).await;
             if status.is_stopped && query.planned.creates.is_some() {
                 incomplete.insert(query.sink.name.clone(), query.id.clone());
             }
@@ -306,6 +325,7 @@ impl Runner {
         *self.health.write() = health;
     }
 
+    /// Begins to close a running query in a task of its own.
     fn stop(&mut self, id: &str) {
         if let Some((id, running)) = self.running.remove_entry(id) {
             let name = id.clone();
@@ -322,20 +342,24 @@ impl Runner {
         }
     }
 
-    /// Stops the running queries of which a topic was created again. The next start reports that.
+    /// Stops each running query that uses a topic which was deleted and created again. The query's next start reports
+    /// the cause.
     async fn check_topic_ids(&mut self, wanted: &[Persistent]) {
         let running: Vec<_> = wanted.iter().filter(|query| self.running.contains_key(&query.id)).collect();
         let replaced =
-            tokio::time::timeout(ROUND, topic_ids::replaced(&self.admin, &self.options, &running)).await;
+            tokio::time::timeout(ROUND_INTERVAL, topic_ids::replaced(&self.admin, &self.options, &running))
+                .await;
         if let Ok(Ok(replaced)) = replaced {
-            replaced.into_iter().for_each(|(id, _)| self.stop(id));
+            for (id, _) in replaced {
+                self.stop(id);
+            }
         }
     }
 
     /// Returns the configs that decide which records a query's output topic accepts.
     async fn limits(&self, query: &Persistent) -> Option<Vec<Option<String>>> {
         let request = self.admin.describe_config(ResourceType::Topic, &query.sink.topic, false);
-        let mut configs = tokio::time::timeout(ROUND, request).await.ok()?.ok()?;
+        let mut configs = tokio::time::timeout(ROUND_INTERVAL, request).await.ok()?.ok()?;
         configs.retain(|config| {
             ["cleanup.policy", "max.message.bytes"].contains(&&*config.name)
                 || config.name.starts_with("message.timestamp.")
@@ -359,7 +383,8 @@ impl Runner {
         }
     }
 
-    /// While an owner cannot be checked, a running query continues and a denied one stays paused.
+    /// Checks the permissions of each query's owner. While an owner cannot be checked, a running query continues and a
+    /// denied query stays paused.
     async fn check_owners(&mut self, wanted: &[Persistent]) {
         let mut verdicts = self.supervision.owners.check(wanted).await;
         for (id, verdict) in &mut verdicts {
@@ -379,7 +404,8 @@ impl Runner {
         self.verdicts = verdicts;
     }
 
-    /// Why the server does not run a query. Earlier releases stored some that new statements cannot start.
+    /// Returns why the server does not run a query, if there is a reason. The command topic can hold queries that
+    /// would be refused as new statements.
     fn reason_to_pause(&self, query: &Persistent, application: &str) -> Option<String> {
         if let Some(Verdict::Denied(reason) | Verdict::Unknown(reason)) = self.verdicts.get(&query.id) {
             return Some(reason.clone());
@@ -413,8 +439,9 @@ impl Runner {
         properties
     }
 
-    /// Starts a query if it is not running, and returns its status. `incomplete` has the sources whose queries have stopped.
-    async fn looked_after(&mut self, query: &Persistent, incomplete: &BTreeMap<String, String>) -> Health {
+    /// Starts, stops or restarts a query as needed, and returns its status. `incomplete` maps each source whose query
+    /// has stopped to the id of that query.
+    async fn supervise(&mut self, query: &Persistent, incomplete: &BTreeMap<String, String>) -> Health {
         let id = application(&self.options.service_id, &query.id);
         if query.is_paused {
             suspension::resume(|work| work == id);
@@ -432,6 +459,8 @@ impl Runner {
                 "Its input {name} is incomplete, because the query {writer} has stopped. It continues when that runs again or is paused."
             ));
         }
+
+        // Quotas are applied when a query starts, so a change of them needs a restart.
         let quotas = match &query.owner {
             Some(owner) => Some(self.supervision.tenants.of(owner).await.quotas),
             None => None,
@@ -442,23 +471,14 @@ impl Runner {
         if self.stopping.contains_key(&query.id) {
             return Health::of("REBALANCING");
         }
+
         let state = self.running.get(&query.id).map(|running| running.streams.state());
         if let Some(StreamsState::PendingShutdown | StreamsState::Error | StreamsState::NotRunning) = state
             && let Some(Running { planned, streams, .. }) = self.running.remove(&query.id)
         {
-            planned.throttle.release();
-            let error = streams.wait().await.err();
-            let recent = self.failures.get(&query.id).filter(|last| last.retry_at.elapsed() < RETRY.1);
-            let delay = recent.map_or(RETRY.0, |last| RETRY.1.min(last.delay * 2));
-            // The first restart reads the topics' limits again, and may then skip the record.
-            let was_rejected = error.as_ref().is_some_and(is_rejection);
-            let is_final =
-                planned.problems.take_stop() || was_rejected && recent.is_some_and(|last| last.was_rejected);
-            let (error, stopped) =
-                (error.map(|error| error.to_string()).unwrap_or_default(), is_final.then_some(planned));
-            let failure = Failure { error, delay, retry_at: Instant::now() + delay, stopped, was_rejected };
-            self.failures.insert(query.id.clone(), failure);
+            self.record_failure(&query.id, planned, streams).await;
         }
+
         let failure = self.failures.get(&query.id);
         if let Some(Failure { error, stopped: Some(_), .. }) = failure {
             return Health::stopped(format!("{error} The query is stopped; PAUSE and RESUME restart it."));
@@ -476,6 +496,37 @@ impl Runner {
         if state.is_some() || failure.is_some_and(|last| Instant::now() < last.retry_at) {
             return health;
         }
+
+        self.start_query(query, &id, quotas, health).await
+    }
+
+    /// Records why the application of a query has ended, and when or whether the query restarts.
+    async fn record_failure(&mut self, query_id: &str, planned: Arc<Planned>, streams: Streams) {
+        planned.throttle.release();
+        let error = streams.wait().await.err();
+
+        let recent = self.failures.get(query_id).filter(|last| last.retry_at.elapsed() < RETRY.1);
+        let delay = recent.map_or(RETRY.0, |last| RETRY.1.min(last.delay * 2));
+
+        // Only a second rejection is final: the first restart reads the topics' limits again, and may then skip the record.
+        let was_rejected = error.as_ref().is_some_and(is_rejection);
+        let is_final =
+            planned.problems.take_stop() || was_rejected && recent.is_some_and(|last| last.was_rejected);
+
+        let error = error.map(|error| error.to_string()).unwrap_or_default();
+        let stopped = is_final.then_some(planned);
+        let failure = Failure { error, delay, retry_at: Instant::now() + delay, stopped, was_rejected };
+        self.failures.insert(query_id.to_owned(), failure);
+    }
+
+    /// Starts a query as the application `id`. Returns `health` if it has started, and the status with the error otherwise.
+    async fn start_query(
+        &mut self,
+        query: &Persistent,
+        id: &str,
+        quotas: Option<Arc<Quotas>>,
+        health: Health,
+    ) -> Health {
         match topic_ids::replaced(&self.admin, &self.options, &[query]).await.map(|mut found| found.pop()) {
             Ok(None) => {}
             Ok(Some((_, topic))) => {
@@ -486,11 +537,12 @@ impl Runner {
             }
             Err(error) => return Health { error: Some(error.message), ..Health::of("ERROR") },
         }
+
         let pacing = quotas.clone().map(|quotas| (quotas.clone(), quotas.records_per_poll()));
         let properties = self.properties_of(query);
         let limits = self.limits(query).await;
         let rejected = query.planned.problems.rejected();
-        match start(&self.options, &id, &properties, &query.planned, quotas.as_ref(), Some(self.server_id))
+        match start(&self.options, id, &properties, &query.planned, quotas.as_ref(), Some(self.server_id))
             .await
         {
             Ok(streams) => {
@@ -528,6 +580,7 @@ pub(crate) async fn skip_history(
         // The records of an open transaction are not history yet.
         consumer.isolation_level = IsolationLevel::ReadCommitted;
         let consumer = consumer.build().await?;
+
         for source in planned
             .reads
             .iter()
@@ -547,8 +600,8 @@ pub(crate) async fn skip_history(
     commit.await.map_err(crate::server::unreachable)
 }
 
-/// Starts a topology. Unreadable records are counted and skipped. With a `server_id`, it takes its tasks back at once after a
-/// crash of this server, instead of waiting for the session timeout.
+/// Starts a topology. Unreadable records are counted and skipped. With a `server_id`, the application takes its tasks
+/// back at once after a crash of this server, instead of waiting for the session timeout.
 pub(crate) async fn start(
     options: &Secured<Options>,
     id: &str,
@@ -558,9 +611,13 @@ pub(crate) async fn start(
     server_id: Option<u64>,
 ) -> streams::Result<Streams> {
     planned.throttle.attach(quotas);
-    let (problems, late) = (planned.problems.clone(), planned.problems.clone());
-    let (lost, group) = (planned.problems.clone(), id.to_owned());
-    // A transaction's records reach the next stage or query only with its commit.
+    let problems = planned.problems.clone();
+    let late = planned.problems.clone();
+    let lost = planned.problems.clone();
+    let group = id.to_owned();
+
+    // Exactly-once commits more often, because a transaction's records reach the next stage or query only with its
+    // commit.
     let is_exactly_once = properties.get(guarantee::PROPERTY) == Some(guarantee::EXACTLY_ONCE);
     let mut builder: StreamsOptions = Streams::builder(id, "")
         .client(crate::server::client_of(options))
@@ -613,6 +670,7 @@ pub(crate) async fn start(
     {
         builder = builder.set("group.instance.id", &format!("ottla-sql-{id:x}"))?.leave_group_on_close(true);
     }
+
     // A thread waits for its quota in the middle of a batch, and commits only between batches.
     if let Some(records) = quotas.and_then(|quotas| quotas.records_per_poll()) {
         builder = builder.set("max.poll.records", &records.to_string())?;

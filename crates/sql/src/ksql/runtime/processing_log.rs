@@ -17,7 +17,7 @@ const COLUMNS: &str = "logger STRING, level STRING, time BIGINT, message STRUCT<
     deserializationError STRUCT<target STRING, errorMessage STRING, recordB64 STRING, cause ARRAY<STRING>, `topic` STRING>, \
     recordProcessingError STRUCT<errorMessage STRING, record STRING, cause ARRAY<STRING>>>";
 
-/// Has no topic if the log is off.
+/// The writer of the processing log. `topic` is `None` if the log is off.
 #[derive(Clone)]
 pub(crate) struct ProcessingLog {
     topic: Option<String>,
@@ -42,9 +42,10 @@ impl ProcessingLog {
         self.topic.as_deref()
     }
 
-    /// Sends the problems of a query that have not been logged yet. The query does not wait for it.
+    /// Sends the problems of a query that have not been logged yet, in the background.
     ///
-    /// With ACLs, the readers of the log need not be readers of the query's input.
+    /// With ACLs, the error texts are hidden by default, because the readers of the log need not be readers of the
+    /// query's input.
     pub(crate) fn write(&self, query: &str, problems: &Problems, has_acls: bool) {
         let (Some(topic), unlogged) = (&self.topic, problems.take_unlogged()) else { return };
         let record = |Problem { text, time, unreadable_in }: Problem| {
@@ -58,8 +59,9 @@ impl ProcessingLog {
             let entry = json!({"level": "ERROR", "logger": format!("processing.{query}"), "time": time, "message": message});
             Record::new(topic.as_str()).value(entry.to_string())
         };
-        let (records, producer): (Vec<_>, _) =
-            (unlogged.into_iter().map(record).collect(), self.producer.clone());
+
+        let records: Vec<_> = unlogged.into_iter().map(record).collect();
+        let producer = self.producer.clone();
         if !records.is_empty() {
             tokio::spawn(async move {
                 let mut last = None;
@@ -80,7 +82,9 @@ impl Server {
     /// Creates the log's topic and stream, as far as the properties ask for it.
     pub(crate) async fn create_processing_log(&self) -> Result<()> {
         let Some(topic) = self.0.processing_log.topic() else { return Ok(()) };
-        let (properties, name) = (&self.0.properties, |name: &str| format!("{PREFIX}{name}"));
+        let properties = &self.0.properties;
+        let name = |name: &str| format!("{PREFIX}{name}");
+
         if properties.is(&name("topic.auto.create"), false)
             && crate::server::topics::describe(&self.0.admin, topic).await?.is_none()
         {
@@ -94,8 +98,11 @@ impl Server {
                 .into_iter()
                 .filter_map(Result::err)
                 .find(|error| error.code() != Some(base::error_code::ErrorCode::TOPIC_ALREADY_EXISTS));
-            failed.map_or(Ok(()), |error| Err(unreachable(error)))?;
+            if let Some(error) = failed {
+                return Err(unreachable(error));
+            }
         }
+
         let stream = properties.get(&name("stream.name")).unwrap_or("KSQL_PROCESSING_LOG").to_uppercase();
         if properties.is(&name("stream.auto.create"), false)
             && self.read(|state| !state.engine.catalog.sources.contains_key(&stream))

@@ -33,7 +33,7 @@ use crate::syntax::statement::Kind;
 
 /// A lookup of more keys gets a thread.
 const INLINE_KEYS_MAX: usize = 64;
-/// So does a lookup whose results are larger.
+/// A lookup whose results have more bytes gets a thread.
 const INLINE_BYTES_MAX: usize = 4 << 20;
 /// A scan's pages grow from the first size to the second, so that a small LIMIT reads little.
 const PAGE_BYTES: (usize, usize) = (4 << 10, 256 << 10);
@@ -43,9 +43,10 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A query fails when its client has taken no row for so long.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// Returns the request for all rows of one key, in all its windows.
 fn lookup_request(source: &Source, key: &[Value]) -> PageRequest {
     let from = key_prefix(key);
-    // A window takes 16 bytes.
+    // A window takes 16 bytes after the key, so 17 bytes of 0xff sort after every window.
     let to = Some([&from[..], &[0xff; 17]].concat());
     PageRequest { table: source.id, shard: shard_of(&from), from, to, budget: PAGE_BYTES.1, offset_min: 0 }
 }
@@ -74,7 +75,8 @@ impl Storage for Fetched {
 }
 
 impl Server {
-    /// `properties` are those of the session.
+    /// Runs a pull query: inline if it is a small lookup, and on a thread otherwise. `properties` are those of the
+    /// session.
     pub(crate) async fn pull(
         &self,
         plan: Plan,
@@ -90,6 +92,7 @@ impl Server {
             ));
         }
         plan.scans().iter().try_for_each(|scan| self.check_current(&scan.source))?;
+
         let inline = match self.fetch_keys(&plan).await? {
             Some(fetched) => {
                 tenant.quotas.pace(QuotaType::Fetch, fetched.0.iter().map(Bytes::len).sum()).await;
@@ -104,19 +107,22 @@ impl Server {
             }
             None => None,
         };
+
         let rows = match inline {
             Some(rows) => rows,
             None => {
+                // An inline attempt may have counted problems, which the thread would count again.
                 problems = Arc::default();
                 self.run_on_thread(plan, properties, problems.clone(), tenant).await?
             }
         };
+
         let mut results = Results::new(self, schema, rows, problems);
         results.is_lookup = is_lookup;
         Ok(results)
     }
 
-    /// The table of a query that has stopped for good holds partial totals.
+    /// Fails for the table of a query that has stopped for good, because that table holds partial totals.
     pub(crate) fn check_current(&self, source: &Source) -> Result<()> {
         if source.kind != Kind::Table || !source.is_filled_by_query {
             return Ok(());
@@ -151,6 +157,7 @@ impl Server {
         {
             return Ok(None);
         }
+
         let mut pages = Vec::new();
         for key in keys {
             let page = self.0.tables.page(source, &lookup_request(source, key)).await?;
@@ -180,15 +187,18 @@ impl Server {
                 limits::CONCURRENCY.0
             ))
         })?;
+
         // A session can lower a limit, but not raise it.
         let limit =
             |limit| self.read(|state| state.engine.properties.limit(limit)).min(properties.limit(limit));
         let own = limit(limits::MEMORY);
-        // A limit that someone has set holds as it is.
+
+        // Only the default memory limit is extended by a loan. A limit that someone has set holds as it is.
         let wanted =
             properties.get(limits::MEMORY.0).map_or(u64::MAX, |_| properties.limit(limits::MEMORY) - own);
         let loan = self.0.shared_memory.lend(wanted);
         let memory = (own + loan.bytes) as usize;
+
         let threads = limit(limits::THREADS) as usize;
         let threads = threads.min(std::thread::available_parallelism().map_or(1, usize::from));
         Ok(Admission {
@@ -211,13 +221,16 @@ impl Server {
         let admission = self.admit(&tenant, properties).await?;
         let Admission { memory, threads, spill_bytes, .. } = admission;
         let spill = Spill::new(self.0.tables.spill_directory(), spill_bytes);
+
         let (sender, rows) = mpsc::channel(WAITING);
-        // An error must reach even a client that has stopped reading, or it would take its rows for all of them.
+        // A slot is reserved for the error. It must reach even a client that has stopped reading, or that client would
+        // take the rows that it has for the whole result.
         let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
         let cluster = Arc::new(Cluster::new(self, sender, tenant.quotas));
         for scan in plan.scans() {
             cluster.check_topic(&scan.source).await?;
         }
+
         let budget = properties.row_budget();
         let run = move || {
             let client = cluster.clone();
@@ -266,7 +279,7 @@ pub(crate) fn spawn_query_thread(run: impl FnOnce() + Send + 'static) -> Result<
     thread.map(drop).map_err(|error| Error::server(format!("cannot start a thread: {error}")))
 }
 
-/// Returns `None` if the results are too large to be collected.
+/// Runs a lookup on the caller's task. Returns `None` if the results are too large to be collected.
 fn run_inline(
     plan: &Plan,
     storage: &Fetched,
@@ -283,18 +296,22 @@ fn run_inline(
         threads: 1,
         budget,
     };
+
     pull_executor::execute(plan, &resources, &|row| {
         let (rows, size) = &mut *found.lock();
         rows.push(row.to_vec());
         *size += memory_size(row);
         if *size > INLINE_BYTES_MAX { Err(pull_executor::Stop::Done) } else { Ok(()) }
     })?;
+
     let (found, size) = found.into_inner();
     if size > INLINE_BYTES_MAX {
         return Ok(None);
     }
     let (sender, rows) = mpsc::channel(found.len().max(1));
-    found.into_iter().for_each(|values| drop(sender.try_send(Ok(Found { values, is_gone: false }))));
+    for values in found {
+        drop(sender.try_send(Ok(Found { values, is_gone: false })));
+    }
     Ok(Some(rows))
 }
 
@@ -304,7 +321,7 @@ pub(crate) struct Cluster {
     runtime: Handle,
     sender: mpsc::Sender<Result<Found>>,
     quotas: Arc<Quotas>,
-    /// Those that the topics had when the query started.
+    /// The id that each topic had when the query started, by topic name.
     topic_ids: Mutex<BTreeMap<String, String>>,
     /// See [`PageRequest::offset_min`], by table.
     offsets_min: Mutex<BTreeMap<i64, i64>>,
@@ -353,6 +370,7 @@ impl Cluster {
         })
     }
 
+    /// Sends a row to the client, and blocks while the client's queue is full.
     pub(crate) fn send(&self, values: Vec<Value>) -> Outcome {
         let (size, found) = (memory_size(&values), Found { values, is_gone: false });
         let Err(error) = bounded_queue::try_send(&self.sender, Ok(found), size) else {
@@ -377,7 +395,8 @@ impl Cluster {
                 visit_rows(pages(lookup_request(&scan.source, key))?, |pages| pages.block.bytes(), visit)
             });
         }
-        let whole = |shard| {
+
+        let scan_shard = |shard| {
             pages(PageRequest {
                 table: scan.source.id,
                 shard,
@@ -387,7 +406,7 @@ impl Cluster {
                 offset_min,
             })
         };
-        let merged = Merge::new((0..SHARDS).map(whole).collect::<io::Result<_>>()?);
+        let merged = Merge::new((0..SHARDS).map(scan_shard).collect::<io::Result<_>>()?);
         visit_rows(merged, |merged| merged.current().expect("there is an entry").block.bytes(), visit)
     }
 
@@ -398,8 +417,8 @@ impl Cluster {
         mut ranges: Ranges,
         visit: &mut dyn FnMut(RawRecord<'_>) -> Outcome,
     ) -> Outcome {
-        let (connected, since) =
-            (self.wait(TopicScan::connect_exact(&self.server, &self.quotas))?, *scan.timestamps.start());
+        let connected = self.wait(TopicScan::connect_exact(&self.server, &self.quotas))?;
+        let since = *scan.timestamps.start();
         if since > 0 {
             let from = |time| self.wait(connected.ranges(&scan.source.topic, &scan.partitions, time));
             // If the first remaining record matches, deleted ones may have matched too.
@@ -422,6 +441,7 @@ impl Cluster {
         let mut scan =
             connected.map_or_else(|| self.wait(TopicScan::connect_exact(&self.server, &self.quotas)), Ok)?;
         scan.add(ranges)?;
+
         let mut tombstones = 0;
         while let Some(records) = self.wait(scan.next())? {
             for record in &records {
@@ -431,6 +451,7 @@ impl Cluster {
                 }
             }
         }
+
         if tombstones > 0 && source.is_undeclared {
             crate::expression::problem(format!(
                 "tombstones of {} are not rows ({tombstones} skipped): CREATE TABLE gives the current value of each key",
@@ -446,12 +467,15 @@ pub(crate) fn shares(mut ranges: Ranges, scan: &Scan, count: usize) -> Vec<Range
     for range in ranges.values_mut() {
         *range = range.start.max(*scan.offsets.start())..range.end.min(scan.offsets.end().saturating_add(1));
     }
-    ranges.retain(|one, range| !range.is_empty() && scan.partitions.contains(&one.partition.0.into()));
+    ranges.retain(|key, range| !range.is_empty() && scan.partitions.contains(&key.partition.0.into()));
+
     let records: i64 = ranges.values().map(|range| range.end - range.start).sum();
     let mut shares =
         vec![Ranges::new(); count.min(ranges.len()).min((records / RECORDS_PER_THREAD) as usize).max(1)];
     let count = shares.len();
-    ranges.into_iter().enumerate().for_each(|(index, range)| shares[index % count].extend([range]));
+    for (index, range) in ranges.into_iter().enumerate() {
+        shares[index % count].extend([range]);
+    }
     shares
 }
 

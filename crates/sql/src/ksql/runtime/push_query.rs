@@ -55,7 +55,9 @@ impl Server {
         quotas: Arc<Quotas>,
         slot: QuerySlot,
     ) -> Result<Results> {
-        let (id, (stop, stopped)) = (name(query), watch::channel(false));
+        let id = name(query);
+        let (stop, stopped) = watch::channel(false);
+
         // Filtering and projecting one stream needs no application.
         let simple =
             crate::ksql::pull_plan::plan(query, &engine.catalog, &engine.properties, &|_| false).ok();
@@ -73,8 +75,11 @@ impl Server {
                     })
                     .collect(),
             )?;
-            let ((sender, rows), problems) = (mpsc::channel(WAITING), Arc::<Problems>::default());
-            let (server, budget) = (self.clone(), engine.properties.row_budget());
+
+            let (sender, rows) = mpsc::channel(WAITING);
+            let problems = Arc::<Problems>::default();
+            let server = self.clone();
+            let budget = engine.properties.row_budget();
             let follower = Follower {
                 server,
                 topic,
@@ -90,6 +95,7 @@ impl Server {
         } else {
             self.application(&id, query, engine, stopped, (&quotas, slot)).await?
         };
+
         self.0
             .clients
             .add(PushQuery { id: id.clone(), sql, owner, problems: results.problems.clone() }, stop);
@@ -120,7 +126,8 @@ impl Server {
         }
     }
 
-    /// The directory goes after the topics, so that the next start tries again if the topics cannot be deleted.
+    /// Deletes the topics, the state directory and the group of a push query. The directory goes after the topics, so
+    /// that the next start tries again if the topics cannot be deleted.
     async fn clean_up(&self, application: &str, internal_topics: &[String]) {
         match topics::delete(&self.0.admin, internal_topics).await {
             Ok(()) => state_dir::remove(&self.0.options.state_dir, &state_dir::name(application)),
@@ -141,11 +148,15 @@ impl Server {
         (quotas, slot): (&Arc<Quotas>, QuerySlot),
     ) -> Result<Results> {
         let (sender, rows) = mpsc::channel(WAITING);
-        let left = AtomicU64::new(query.limit.map_or(u64::MAX, |limit| limit.max(0) as u64));
-        let over = Arc::new(watch::channel(left.load(Ordering::Relaxed) == 0).0);
-        let (told, errors) = (over.clone(), sender.clone());
+        let rows_left = AtomicU64::new(query.limit.map_or(u64::MAX, |limit| limit.max(0) as u64));
+        let finished = Arc::new(watch::channel(rows_left.load(Ordering::Relaxed) == 0).0);
+        let finish = finished.clone();
+        let errors = sender.clone();
         let deliver = move |Delivered { row, is_gone }: Delivered<'_>| {
-            if left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err() {
+            if rows_left
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, |rows_left| rows_left.checked_sub(1))
+                .is_err()
+            {
                 return;
             }
             let found = Found { values: row.0.clone(), is_gone };
@@ -156,19 +167,23 @@ impl Server {
                 std::thread::sleep(Duration::from_millis(2));
                 result = back;
             }
-            if left.load(Ordering::Relaxed) == 0 || sender.is_closed() {
-                told.send_replace(true);
+            if rows_left.load(Ordering::Relaxed) == 0 || sender.is_closed() {
+                finish.send_replace(true);
             }
         };
+
         let planned = plan(query, &engine.catalog, &engine.properties, Target::Client(Arc::new(deliver)))?;
         let application = format!("_confluent-ksql-{}{id}", self.0.options.service_id);
         internal_topics::check_names(&application, &planned)?;
+
         if !engine.properties.starts_at_earliest() {
             let tables_too = query.joins.is_empty()
                 && query.group_by.is_none()
                 && engine.properties.get("auto.offset.reset").is_some();
             persistent_queries::skip_history(&self.0.options, &application, &planned, tables_too).await?;
         }
+
+        // The topics are listed on disk before they are created, so that they can be deleted after a crash.
         let internal_topics = Vec::from_iter(planned.topology.internal_topics(&application));
         let started = async {
             let directory = self.0.options.state_dir.join(state_dir::name(&application));
@@ -192,23 +207,25 @@ impl Server {
                 return Err(Error::server(error));
             }
         };
+
         let mut results = Results::new(self, planned.schema.without_roles(), rows, planned.problems.clone());
         results.notes.extend(planned.notes.iter().filter(|note| *note != NO_INITIAL_ROW).cloned());
         let server = self.clone();
         tokio::spawn(async move {
-            let mut over = over.subscribe();
+            let mut finished = finished.subscribe();
             let ended = tokio::select! {
                 biased;
-                _ = over.wait_for(|over| *over) => Ok(()),
+                _ = finished.wait_for(|finished| *finished) => Ok(()),
                 _ = stop.wait_for(|stop| *stop) => Ok(()),
                 failed = streams.wait() => failed,
             };
             if let Err(error) = ended {
                 let _ = errors.send(Err(Error::server(format!("The query failed: {error}")))).await;
             }
+
             drop(errors);
             planned.throttle.release();
-            // The planned topology has the sender: the client's results end with it.
+            // The planned topology holds the sender, so dropping it ends the client's results.
             drop(planned);
             let _ = streams.close().await;
             drop(slot);
@@ -242,7 +259,8 @@ impl Follower {
         }
     }
 
-    /// Collects rows with their sizes, until they are large or one has been costly.
+    /// Collects result rows with their sizes, until the rows are large in total or a record has been costly to
+    /// evaluate.
     fn process(
         &mut self,
         records: &mut Iter<'_, ConsumerRecord>,
@@ -265,6 +283,8 @@ impl Follower {
         Ok(())
     }
 
+    /// Sends the results of new records until the LIMIT is reached or the client is gone. Also follows partitions that
+    /// are added.
     async fn follow(&mut self) -> Result<()> {
         let mut checked = Instant::now();
         while !self.steps.is_done()
@@ -283,6 +303,7 @@ impl Follower {
                 outcome?;
                 tokio::task::yield_now().await;
             }
+
             if checked.elapsed() > PARTITION_CHECK {
                 checked = Instant::now();
                 let described = tokio::time::timeout(

@@ -1,4 +1,4 @@
-//! The findings of the persistent queries.
+//! Reports the problems of persistent queries as findings of the monitor.
 
 use reports::findings::{Code, Finding, Kind, Part, Subject};
 
@@ -7,7 +7,8 @@ use crate::ksql::runtime::persistent_queries::Health;
 use crate::server::monitor::{History, Round, Watched};
 use crate::server::{Server, internal_topics};
 
-/// A query is also paused for a moment while its owner cannot be checked.
+/// How long the server must have paused a query before that is reported. A query is also paused for a moment while its
+/// owner cannot be checked.
 const PAUSE_MS: i64 = 10_000;
 
 impl Server {
@@ -35,7 +36,7 @@ impl Server {
     }
 }
 
-/// Reports at most one problem, and the warning.
+/// Reports at most one problem of a query, and the warning that it has skipped records.
 fn check(query: &Persistent, watched: &Watched, health: Health, round: &mut Round<'_>) {
     let new = |code, cause: String| Finding::new(watched.part.subject.clone(), code, cause);
     let problems = &query.planned.problems;
@@ -47,15 +48,17 @@ fn check(query: &Persistent, watched: &Watched, health: Health, round: &mut Roun
     count_records(history, health.processed, problems.rejected(), now_ms);
     let rejections = history.progress.rejects_all(now_ms);
     let skipping_since_ms = history.skips.observe(problems.count(), now_ms);
+
     if query.is_paused {
-        // PAUSE and RESUME end its warning.
+        // PAUSE and RESUME end the warning about skipped records.
         history.skips.dismiss();
         history.progress.accept();
         return;
     }
+
     let example = || problems.last().pop().unwrap_or_default();
     if round.lacks_input(watched) {
-        // That is the cause of whatever else is wrong.
+        // The missing input is the cause of whatever else is wrong.
     } else if let Some(reason) = health.reason {
         round.suspect(new(Code::QueryFailed, reason), PAUSE_MS);
     } else if health.state == "ERROR" {
@@ -70,6 +73,7 @@ fn check(query: &Persistent, watched: &Watched, health: Health, round: &mut Roun
         let cause = format!("it skips all its records, {} in a row: {}", run.count, example());
         return round.report(new(Code::QueryRejecting, cause).since(run.since_ms));
     }
+
     if let Some(since_ms) = skipping_since_ms {
         let cause =
             format!("it has left out records or values ({}). The last: {}", problems.count(), example());
@@ -77,9 +81,10 @@ fn check(query: &Persistent, watched: &Watched, health: Health, round: &mut Roun
     }
 }
 
-/// Takes the totals of a query. A rejection is counted at once, but a processed record only at the end of its batch.
+/// Updates the history with the totals of a query. A rejection is counted at once, but a processed record only at the
+/// end of its batch.
 fn count_records(history: &mut History, processed: u64, rejected: u64, now_ms: i64) {
-    // The first total begins again with each restart.
+    // The total of processed records begins again with each restart.
     let processed_now = processed.checked_sub(history.processed).unwrap_or(processed);
     let rejected_now = rejected.saturating_sub(history.rejected);
     if processed_now > rejected_now + history.uncounted {

@@ -1,4 +1,5 @@
-//! How long the topic of a query keeps its results. They carry the event time of their input, and brokers delete by that.
+//! How long the topic of a query keeps its results. Results carry the event time of their input, and brokers delete by
+//! that time.
 
 use client::Admin;
 

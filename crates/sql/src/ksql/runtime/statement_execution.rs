@@ -35,6 +35,15 @@ pub(crate) struct Refused {
     pub(crate) before: Vec<Json>,
 }
 
+/// The stream or table that a statement declares or writes.
+struct TargetSource<'a> {
+    source: &'a Arc<Source>,
+    /// The query that the statement starts to write the source, if any.
+    query: Option<&'a Persistent>,
+    /// Whether there is a query and it replaces no earlier query.
+    is_new_query: bool,
+}
+
 impl Server {
     /// Executes all statements of a script.
     pub(crate) async fn execute(&self, sql: &str, session: &mut Session) -> Result<Vec<Json>, Refused> {
@@ -42,6 +51,7 @@ impl Server {
             |error: Error| Refused { error: error.into(), statement: sql.to_owned(), before: Vec::new() };
         let statements = self.engine(session).prepare(sql).map_err(whole)?;
         let mut warnings = self.check_properties(session).map_err(whole)?;
+
         let (mut answers, mut size) = (Vec::new(), 0);
         for (statement, text) in statements {
             let outcome = match size > RESPONSE_BYTES_MAX {
@@ -59,12 +69,15 @@ impl Server {
                 Err(error) => return Err(Refused { error, statement: text, before: answers }),
             }
         }
+
         if let Some(last) = answers.last_mut().and_then(|last| last["warnings"].as_array_mut()) {
             last.extend(warnings.iter().map(|message| serde_json::json!({ "message": message })));
         }
         Ok(answers)
     }
 
+    /// Executes one statement, and records it in the audit log if it may change something and ACLs apply to the
+    /// caller.
     async fn audited(
         &self,
         statement: &Statement,
@@ -74,8 +87,9 @@ impl Server {
     ) -> Result<Option<Json>, Rejection> {
         let change = self
             .read(|state| session.caller.is_restricted().then(|| Change::of(statement, &state.engine))?);
-        let outcome = self.one(statement, text, session, warnings).await;
+        let outcome = self.execute_statement(statement, text, session, warnings).await;
         let Some(mut change) = change else { return outcome };
+
         let status = match &outcome {
             Ok(answer) => {
                 let started = answer.as_ref().and_then(|answer| answer["commandStatus"]["queryId"].as_str());
@@ -92,7 +106,8 @@ impl Server {
         outcome
     }
 
-    async fn one(
+    /// Authorizes and executes one statement. Returns its response, if it has one.
+    async fn execute_statement(
         &self,
         statement: &Statement,
         text: &str,
@@ -111,12 +126,14 @@ impl Server {
         {
             return Ok(Some(entities::explained(&self.explain(query, session).await?, text, session)));
         }
+
         session.revoked_reader = self.revoked_reader(statement, session).await?;
         self.authorize(statement, session)?;
         self.check_not_shadowing(&named_sources(statement), session).await?;
         if let Statement::AlterSystem { name, value } = statement {
             warnings.extend(property_validation::session(name, value)?);
         }
+
         match statement {
             Statement::Set { .. } | Statement::Unset(_) => {
                 warnings.extend(self.set_property(statement, session)?)
@@ -128,9 +145,11 @@ impl Server {
                 let source = crate::ksql::insert_values::target(&engine.catalog, target)?;
                 self.authorize_write(&session.caller, &source.topic)?;
                 schema_registry::register(&self.0.registry, source, true).await?;
+
                 let framing = self.key_framing(source).await;
                 let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
                 let now = now.map_or(0, |now| now.as_millis() as i64);
+
                 let tenant = self.0.tenants.of_session(session).await;
                 let effect =
                     tenant.evaluate(crate::budget::is_brief(values), || engine.execute(statement, text, now));
@@ -204,6 +223,91 @@ impl Server {
             ))
             .into());
         }
+
+        // Topics and schemas must exist before the statement is written, so a trial run finds out which it needs.
+        let mut entry = self.new_entry(statement, text, session).await?;
+        let (engine, effects, before) = self.read(|state| {
+            let (engine, effects) = state.attempt_new(&mut entry)?;
+            self.authorize_effects(statement, session, (&state.engine, &engine), &effects)?;
+            Ok::<_, Rejection>((engine, effects, state.engine.queries.clone()))
+        })?;
+
+        let quotas = self.0.tenants.of_session(session).await.quotas;
+        let (mut dropped, mut fallback, mut notes) = (None, None, Vec::new());
+        for effect in &effects {
+            let (source, query) = match effect {
+                Effect::Created(source) => (source, None),
+                Effect::Started(id) => (&engine.queries[id].sink, Some(&engine.queries[id])),
+                Effect::Dropped { source, delete_topic, .. } => {
+                    dropped = Some((source, *delete_topic));
+                    continue;
+                }
+                _ => continue,
+            };
+            let is_new_query = query.is_some_and(|query| !before.contains_key(&query.id));
+
+            if let Some(query) = query {
+                self.check_dead_letter_topic(&session.caller, &query.properties).await?;
+                notes.extend(query_notes(query, before.get(&query.id), &engine));
+                if is_new_query && query.properties.starts_at_earliest() {
+                    notes.extend(join_backlog::note(&self.0.admin, query).await);
+                }
+                if query.properties.get(guarantee::PROPERTY).is_none() {
+                    let chosen;
+                    (chosen, fallback) = self.default_guarantee(query, before.get(&query.id)).await?;
+                    entry.properties.insert(guarantee::PROPERTY.to_owned(), chosen);
+                }
+            }
+            if query.is_none() && source.windowing.is_some() && source.schema.keys().is_empty() {
+                notes
+                    .push("It has windows but no key column, so its rows do not show their keys.".to_owned());
+            }
+
+            let target = TargetSource { source, query, is_new_query };
+            let topic_notes = self.prepare_topic(statement, session, target, &mut entry, &quotas).await?;
+            notes.extend(topic_notes);
+        }
+
+        // The state may have changed since the trial run, so the write checks the statement again.
+        let check = |before: &Engine, after: &Engine, effects: &[Effect]| {
+            if session.is_startup && headless::is_in_effect(statement, before) {
+                return Err(Error::statement("Another server has just executed this statement."));
+            }
+            self.authorize_effects(statement, session, (before, after), effects)
+                .map_err(Rejection::into_error)
+        };
+        let mut outcome = self.0.statements.write(&entry, check).await?;
+
+        if let Some(fallback) = fallback {
+            tracing::warn!(query = outcome.query, "{fallback}");
+            notes.push(fallback);
+        }
+        if !notes.is_empty() {
+            outcome.message = format!("{}. {}", outcome.message, notes.join(" "));
+        }
+
+        let terminated: Vec<_> =
+            before.values().filter(|query| !engine.queries.contains_key(&query.id)).collect();
+        self.clean_up_terminated(terminated).await;
+
+        if let Some((source, true)) = dropped {
+            topics::delete(&self.0.admin, std::slice::from_ref(&source.topic)).await?;
+            schema_registry::delete(&self.0.registry, source).await?;
+        } else if let Some((source, false)) = dropped
+            && let Err(error) = self.record_dropped_table(source).await
+        {
+            tracing::warn!(table = source.name, %error, "a new table of this name will keep the rows of the dropped one");
+        }
+        Ok(outcome)
+    }
+
+    /// Returns the command topic entry of a statement, with the properties that every server needs to plan it alike.
+    async fn new_entry(
+        &self,
+        statement: &Statement,
+        text: &str,
+        session: &Session,
+    ) -> Result<Entry, Rejection> {
         let mut entry = Entry {
             format: FORMAT,
             // Replay substitutes variables again.
@@ -219,143 +323,98 @@ impl Server {
             entry.properties.insert(IDLE_TIMEOUT.0.to_owned(), timeout.to_string());
         }
         entry.inferred_table = self.infer_table(statement, &entry, session).await?;
-        // Topics and schemas must exist before the statement is written.
-        let (engine, effects, before) = self.read(|state| {
-            let (engine, effects) = state.attempt_new(&mut entry)?;
-            self.authorize_effects(statement, session, (&state.engine, &engine), &effects)?;
-            Ok::<_, Rejection>((engine, effects, state.engine.queries.clone()))
-        })?;
-        let quotas = self.0.tenants.of_session(session).await.quotas;
-        let (mut dropped, mut fallback, mut notes) = (None, None, Vec::new());
-        for effect in &effects {
-            let (source, query) = match effect {
-                Effect::Created(source) => (source, None),
-                Effect::Started(id) => (&engine.queries[id].sink, Some(&engine.queries[id])),
-                Effect::Dropped { source, delete_topic, .. } => {
-                    dropped = Some((source, *delete_topic));
-                    continue;
-                }
-                _ => continue,
-            };
-            if let Some(query) = query {
-                self.check_dead_letter_topic(&session.caller, &query.properties).await?;
-                notes.extend(query_notes(query, before.get(&query.id), &engine));
-                if !before.contains_key(&query.id) && query.properties.starts_at_earliest() {
-                    notes.extend(join_backlog::note(&self.0.admin, query).await);
-                }
-                if query.properties.get(guarantee::PROPERTY).is_none() {
-                    let chosen;
-                    (chosen, fallback) = self.default_guarantee(query, before.get(&query.id)).await?;
-                    entry.properties.insert(guarantee::PROPERTY.to_owned(), chosen);
-                }
-            }
-            if query.is_none() && source.windowing.is_some() && source.schema.keys().is_empty() {
-                notes
-                    .push("It has windows but no key column, so its rows do not show their keys.".to_owned());
-            }
-            let is_new_topic = self.check_creation(&session.caller, &source.topic).await?;
-            if let Some(query) = query {
-                notes.extend(self.notes_of_lost_rows(&query.planned.reads).await);
-            } else if !is_new_topic {
-                notes.extend(self.notes_of_lost_rows(std::slice::from_ref(source)).await);
-            }
-            if is_new_topic {
-                quotas.pace(QuotaType::Mutation, source.partitions.unwrap_or(1).max(0) as usize).await;
-            }
-            let window = if let Statement::Create(create) = statement {
-                create.query.as_ref().and_then(|query| query.window)
-            } else {
-                None
-            };
-            let retention = match query {
-                Some(query) => {
-                    sink_retention::needed(&self.0.admin, query, window.and_then(|window| window.retention))
-                        .await
-                }
-                None => None,
-            };
-            let names_partitions = match statement {
-                Statement::Create(create) => With::read(&create.settings)?.text("PARTITIONS").is_some(),
-                _ => false,
-            };
-            let partitions = topics::ensure(&self.0.admin, source, names_partitions, retention).await?;
-            entry.partitions.insert(source.topic.clone(), partitions);
-            if names_partitions && source.partitions.is_some_and(|wanted| wanted != partitions) {
-                notes.push(format!("PARTITIONS has no effect: its topic exists, and has {partitions}."));
-            }
-            if let Some(query) = query {
-                entry.topic_ids = topic_ids::read(&self.0.admin, &self.0.options, query).await?;
-            }
-            if let Some((query, needed)) = query.zip(retention) {
-                notes.extend(sink_retention::note(&self.0.admin, query, needed).await);
-            }
-            if session.caller.allows(Operation::Write, ResourceType::Topic, &source.topic)
-                && !self.0.read_only.contains(&source.topic)
-            {
-                schema_registry::register(&self.0.registry, source, query.is_some()).await?;
-            }
-            if let Some(query) = query
-                .filter(|query| !before.contains_key(&query.id) && !query.properties.starts_at_earliest())
-            {
-                persistent_queries::skip_history(
-                    &self.0.options,
-                    &internal_topics::application(&self.0.options.service_id, &query.id),
-                    &query.planned,
-                    false,
-                )
-                .await?;
-            }
-            // Last, so that a statement that is refused deletes no row.
-            if !is_new_topic
-                && query
-                    .is_some_and(|query| query.planned.creates.is_some() && !before.contains_key(&query.id))
-            {
-                notes.extend(self.reuse_topic(source, &mut entry, &quotas).await?);
-            }
+        Ok(entry)
+    }
+
+    /// Prepares the topic, the schemas and the start offsets that a statement needs, and records in `entry` what its replay must
+    /// know of them. Returns notes for the response.
+    async fn prepare_topic(
+        &self,
+        statement: &Statement,
+        session: &Session,
+        target: TargetSource<'_>,
+        entry: &mut Entry,
+        quotas: &Arc<Quotas>,
+    ) -> Result<Vec<String>, Rejection> {
+        let TargetSource { source, query, is_new_query } = target;
+        let mut notes: Vec<String> = Vec::new();
+
+        let is_new_topic = self.check_creation(&session.caller, &source.topic).await?;
+        if let Some(query) = query {
+            notes.extend(self.notes_of_lost_rows(&query.planned.reads).await);
+        } else if !is_new_topic {
+            notes.extend(self.notes_of_lost_rows(std::slice::from_ref(source)).await);
         }
-        let check = |before: &Engine, after: &Engine, effects: &[Effect]| {
-            if session.is_startup && headless::is_in_effect(statement, before) {
-                return Err(Error::statement("Another server has just executed this statement."));
-            }
-            self.authorize_effects(statement, session, (before, after), effects)
-                .map_err(Rejection::into_error)
+        if is_new_topic {
+            quotas.pace(QuotaType::Mutation, source.partitions.unwrap_or(1).max(0) as usize).await;
+        }
+
+        let window = if let Statement::Create(create) = statement {
+            create.query.as_ref().and_then(|query| query.window)
+        } else {
+            None
         };
-        let mut outcome = self.0.statements.write(&entry, check).await?;
-        if let Some(fallback) = fallback {
-            tracing::warn!(query = outcome.query, "{fallback}");
-            notes.push(fallback);
+        let retention = match query {
+            Some(query) => {
+                sink_retention::needed(&self.0.admin, query, window.and_then(|window| window.retention)).await
+            }
+            None => None,
+        };
+        let names_partitions = match statement {
+            Statement::Create(create) => With::read(&create.settings)?.text("PARTITIONS").is_some(),
+            _ => false,
+        };
+
+        let partitions = topics::ensure(&self.0.admin, source, names_partitions, retention).await?;
+        entry.partitions.insert(source.topic.clone(), partitions);
+        if names_partitions && source.partitions.is_some_and(|wanted| wanted != partitions) {
+            notes.push(format!("PARTITIONS has no effect: its topic exists, and has {partitions}."));
         }
-        if !notes.is_empty() {
-            outcome.message = format!("{}. {}", outcome.message, notes.join(" "));
+        if let Some(query) = query {
+            entry.topic_ids = topic_ids::read(&self.0.admin, &self.0.options, query).await?;
         }
-        let terminated: Vec<_> =
-            before.values().filter(|query| !engine.queries.contains_key(&query.id)).collect();
+        if let Some((query, needed)) = query.zip(retention) {
+            notes.extend(sink_retention::note(&self.0.admin, query, needed).await);
+        }
+
+        if session.caller.allows(Operation::Write, ResourceType::Topic, &source.topic)
+            && !self.0.read_only.contains(&source.topic)
+        {
+            schema_registry::register(&self.0.registry, source, query.is_some()).await?;
+        }
+
+        if let Some(query) = query
+            && is_new_query
+            && !query.properties.starts_at_earliest()
+        {
+            let application = internal_topics::application(&self.0.options.service_id, &query.id);
+            persistent_queries::skip_history(&self.0.options, &application, &query.planned, false).await?;
+        }
+
+        // Reusing a topic comes last, so that a statement that is refused deletes no row.
+        if !is_new_topic && is_new_query && query.is_some_and(|query| query.planned.creates.is_some()) {
+            notes.extend(self.reuse_topic(source, entry, quotas).await?);
+        }
+        Ok(notes)
+    }
+
+    /// Waits until terminated queries have stopped, and then deletes their groups and internal topics.
+    async fn clean_up_terminated(&self, terminated: Vec<&Persistent>) {
         if !terminated.is_empty() {
             self.0.queries.wait_for_stop(self.read(|state| *state.changes().borrow())).await;
         }
         for query in terminated {
             let service_id = &self.0.options.service_id;
-            persistent_queries::delete_group(
-                &self.0.admin,
-                &internal_topics::application(service_id, &query.id),
-            )
-            .await;
+            let application = internal_topics::application(service_id, &query.id);
+            persistent_queries::delete_group(&self.0.admin, &application).await;
+
             let topics =
                 self.read(|state| internal_topics::obsolete_topics(service_id, query, &state.engine));
             persistent_queries::delete_internal_topics(&self.0.admin, &topics).await;
         }
-        if let Some((source, true)) = dropped {
-            topics::delete(&self.0.admin, std::slice::from_ref(&source.topic)).await?;
-            schema_registry::delete(&self.0.registry, source).await?;
-        } else if let Some((source, false)) = dropped
-            && let Err(error) = self.record_dropped_table(source).await
-        {
-            tracing::warn!(table = source.name, %error, "a new table of this name will keep the rows of the dropped one");
-        }
-        Ok(outcome)
     }
 
-    /// Prepares an existing topic for the query of a new source. Returns a note if it has records.
+    /// Prepares an existing topic for the query of a new source. Returns a note if the topic has records.
     async fn reuse_topic(
         &self,
         sink: &Source,
@@ -367,6 +426,7 @@ impl Server {
         if ranges.values().all(|range| range.is_empty()) {
             return Ok(None);
         }
+
         if let Some(dropped) = self.clear_dropped_table(sink, ranges, quotas).await? {
             // In another partition, a new row could lose against the tombstone of its key.
             entry.partitions.insert(topic.clone(), dropped.partitions);
@@ -374,6 +434,7 @@ impl Server {
                 "The rows of the dropped table {name} were deleted from the topic '{topic}'."
             )));
         }
+
         entry.has_earlier_records = true;
         let repeats = if sink.kind == Kind::Stream {
             " If an earlier query wrote them from the same input, they can now be there twice, and double the totals over it."

@@ -1,6 +1,6 @@
 //! The external inputs of a statement: the latest schema ids and the partition counts of topics.
 //!
-//! They are stored with the statement in the command topic, so that every server replays it identically.
+//! The inputs are stored with the statement in the command topic, so that every server replays it identically.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

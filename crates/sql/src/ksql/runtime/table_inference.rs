@@ -1,6 +1,6 @@
 //! Finds the columns and formats of a `CREATE TABLE` that names only its topic, from the schemas of the topic's newest record.
 //!
-//! Invariant: a statement that succeeds without this keeps its meaning.
+//! Invariant: a statement that succeeds without this inference keeps its meaning.
 
 use std::sync::Arc;
 
@@ -93,7 +93,8 @@ fn embedded_schema(bytes: &[u8]) -> Option<Json> {
     }
 }
 
-/// Only JSON counts, because the other formats take their subject's latest schema.
+/// Whether a value is the change event of a deletion. Only JSON counts, because the other formats take their subject's
+/// latest schema.
 fn is_delete_event(value: &[u8]) -> bool {
     let Ok(event) = serde_json::from_slice::<Json>(value) else { return false };
     event.get("payload").unwrap_or(&event)["op"] == "d"
@@ -109,7 +110,7 @@ fn registered_layout(topic: &str, part: Part, schemas: &SchemasRef) -> Option<La
     Some(Layout { encoding: Encoding::new(format), kind: infer(&schema, None).ok()? })
 }
 
-/// Returns the type of the row, if this is that of a change event.
+/// Returns the type of the row, if `kind` is the type of a change event.
 fn row_of_event(kind: &SqlType) -> Option<&SqlType> {
     let SqlType::Struct(fields) = kind else { return None };
     let field = |name: &str| fields.iter().find(|field| field.name == name).map(|field| &field.kind);
@@ -136,9 +137,11 @@ fn table_of(mut key: Layout, mut value: Layout) -> InferredTable {
         value.kind = row.clone();
         value.encoding.envelopes.is_change_event = true;
     }
+
     let keys = columns(&mut key, "ROWKEY");
     let mut values = columns(&mut value, "ROWVAL");
     values.retain(|column| keys.iter().all(|key| key.name != column.name));
+
     let keys = keys.iter().map(|key| format!("{} {} PRIMARY KEY", quoted(&key.name), key.kind));
     let values = values.iter().map(|column| format!("{} {}", quoted(&column.name), column.kind));
     InferredTable {
@@ -149,7 +152,8 @@ fn table_of(mut key: Layout, mut value: Layout) -> InferredTable {
 }
 
 impl Server {
-    /// Without a record, only a registered schema counts.
+    /// Finds how the keys or the values of a topic are written, from one record. Without a record, only a registered
+    /// schema counts.
     async fn layout(
         &self,
         topic: &str,
@@ -162,6 +166,7 @@ impl Server {
         let Some((record, bytes)) = record.zip(bytes) else {
             return Ok(registered_layout(topic, part, schemas));
         };
+
         let mut encoding = Encoding::new(Format::Json);
         let header = record.headers.last(SCHEMA_HEADER).flatten();
         let entry = header.as_ref().and_then(|header| SchemaEntry::find(header, part));
@@ -169,19 +174,23 @@ impl Server {
             let schema: Option<Arc<Json>> = self.connect_schema(entry.hash.to_owned()).await?;
             return Ok(schema.map(|schema| Layout { encoding, kind: sql_type(&schema, entry.is_text) }));
         }
+
         if let Some(schema) = embedded_schema(bytes) {
             encoding.envelopes.has_schema = true;
             return Ok(Some(Layout { encoding, kind: sql_type(&schema, false) }));
         }
+
         // The header leaves out the schema of a string.
         if header.is_some() && part == Part::Key && serde_json::from_slice::<String>(bytes).is_ok() {
             return Ok(Some(Layout { encoding, kind: SqlType::String }));
         }
+
         let has_id = Frame::parse(bytes, part.consumed_header(&record.headers).as_deref()).is_ok();
         Ok(has_id.then(|| registered_layout(topic, part, schemas)).flatten())
     }
 
-    /// Returns `None` unless the statement declares a table without columns, and would fail. `entry` is the statement's.
+    /// Infers the columns and formats of a table. Returns `None` unless the statement declares a table without
+    /// columns, and would fail as it is. `entry` is the statement's entry for the command topic.
     pub(crate) async fn infer_table(
         &self,
         statement: &Statement,
@@ -200,6 +209,7 @@ impl Server {
         {
             return Ok(None);
         }
+
         session.caller.topic(Operation::Read, &topic)?;
         let sample = self.sample(&topic, session).await?;
         // The delete event of a repair has the schema of the record that it deletes.
@@ -207,6 +217,7 @@ impl Server {
             (!record.value.as_deref().is_some_and(is_delete_event), record.timestamp)
         };
         let newest = sample.iter().filter(|record| record.value.is_some()).max_by_key(rank);
+
         let schemas =
             self.read(|state| state.restricted(state.engine.catalog.schemas.clone(), session.user.as_ref()));
         let names_format = with.format(false)?.is_some();
@@ -221,6 +232,7 @@ impl Server {
             ))
             .into());
         };
+
         let has_text_key = newest
             .and_then(|record| record.key.as_ref())
             .is_some_and(|key| std::str::from_utf8(key).is_ok_and(|text| !text.contains('\0')));
@@ -229,6 +241,8 @@ impl Server {
         let Some(key) = self.layout(&topic, newest, Part::Key, &schemas).await?.or(text_key) else {
             return Ok(None);
         };
+
+        // A format that the statement names must agree with the format that was found.
         let is_named_otherwise = |is_key, found: &Layout| {
             Ok::<_, Error>(with.format(is_key)?.is_some_and(|format| format != found.encoding.format))
         };

@@ -1,5 +1,5 @@
-//! Notices a topic of a query that was deleted and created again. The offsets of an input are gone with it, and so are the rows of a
-//! table, so the application could not tell.
+//! Notices that a topic of a query was deleted and created again. The offsets of an input are gone with the topic, and
+//! so are the rows of a table, so the streams application could not tell.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -36,7 +36,9 @@ pub(crate) async fn replaced<'a>(
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    let (now, command_topic) = (topics::ids(admin, names.into_iter()).await?, options.command_topic());
+
+    let now = topics::ids(admin, names.into_iter()).await?;
+    let command_topic = options.command_topic();
     let of_query = |query: &&'a Persistent| {
         let mut changed =
             query.topic_ids.iter().filter(|(topic, id)| now.get(*topic).is_some_and(|now| now != *id));
@@ -47,7 +49,7 @@ pub(crate) async fn replaced<'a>(
     Ok(queries.iter().filter_map(of_query).collect())
 }
 
-/// Stores the ids for the queries of earlier releases, until the server ends.
+/// Adds topic ids to the queries that were stored without them, until the server ends.
 pub(crate) async fn maintain(server: Weak<Inner>) {
     let Some(mut changes) = server.upgrade().map(|inner| Server(inner).read(|state| state.changes())) else {
         return;
@@ -70,7 +72,9 @@ async fn add_missing(inner: Arc<Inner>) -> Result<()> {
     let mut entry = Entry { format: FORMAT, ..Entry::default() };
     for query in queries {
         let ids = read(&server.0.admin, &server.0.options, &query).await?;
-        entry.added_topic_ids.extend((!ids.is_empty()).then_some((query.id, ids)));
+        if !ids.is_empty() {
+            entry.added_topic_ids.insert(query.id, ids);
+        }
     }
     if !entry.added_topic_ids.is_empty() {
         server.0.statements.write(&entry, |_, _, _| Ok(())).await?;

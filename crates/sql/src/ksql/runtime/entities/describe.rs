@@ -18,23 +18,24 @@ use crate::server::{Server, topics};
 use crate::settings::property_validation::is_secret;
 use crate::syntax::statement::{Kind, Statement};
 
+/// Returns the name, type and role of each column.
 pub(crate) fn fields(columns: &Schema) -> Vec<Json> {
-    let one = |column: &crate::data::schema::Column| {
-        let mut one = json!({"name": column.name, "schema": schema(&column.kind)});
+    let describe_column = |column: &crate::data::schema::Column| {
+        let mut field = json!({"name": column.name, "schema": schema(&column.kind)});
         match &column.role {
-            Role::Key => one["type"] = "KEY".into(),
-            Role::Headers | Role::Header(_) => one["type"] = "HEADER".into(),
+            Role::Key => field["type"] = "KEY".into(),
+            Role::Headers | Role::Header(_) => field["type"] = "HEADER".into(),
             Role::Value => {}
         }
         if let Role::Header(name) = &column.role {
-            one["headerKey"] = name.as_str().into();
+            field["headerKey"] = name.as_str().into();
         }
-        one
+        field
     };
-    columns.0.iter().map(one).collect()
+    columns.0.iter().map(describe_column).collect()
 }
 
-fn in_short(query: &Persistent) -> Json {
+fn query_summary(query: &Persistent) -> Json {
     json!({
         "queryString": query.sql,
         "sinks": [query.sink.name],
@@ -45,6 +46,7 @@ fn in_short(query: &Persistent) -> Json {
     })
 }
 
+/// Returns the description of a stream or table, without the queries whose topics the caller may not see.
 async fn described(server: &Server, source: &Arc<Source>, extended: bool, caller: &Caller) -> Result<Json> {
     let name = &source.name;
     let sees = |query: &Persistent| {
@@ -56,7 +58,8 @@ async fn described(server: &Server, source: &Arc<Source>, extended: bool, caller
             .chain([&query.sink.topic])
             .all(|topic| caller.sees_topic(topic))
     };
-    // The statement of a derived source is that of its query.
+
+    // The statement of a derived source is that of its query, so it is hidden whenever the query is.
     let is_statement_hidden = server.read(|state| {
         state
             .engine
@@ -64,15 +67,20 @@ async fn described(server: &Server, source: &Arc<Source>, extended: bool, caller
             .values()
             .any(|query| query.sink.name == *name && query.sql == source.sql && !sees(query))
     });
+
     let (reads, writes) = server.read(|state| {
         let all = state.engine.queries.values().filter(|query| sees(query));
         let reads = all.clone().filter(|query| query.planned.reads.iter().any(|read| read.name == *name));
         let writes = all.filter(|query| query.sink.name == *name);
-        (reads.map(in_short).collect::<Vec<_>>(), writes.map(in_short).collect::<Vec<_>>())
+        (reads.map(query_summary).collect::<Vec<_>>(), writes.map(query_summary).collect::<Vec<_>>())
     });
+
     let topic = if extended { topics::describe(&server.0.admin, &source.topic).await? } else { None };
-    let replicas =
-        topic.as_ref().and_then(|topic| topic.partitions.first()).map_or(0, |one| one.replicas.len());
+    let replicas = topic
+        .as_ref()
+        .and_then(|topic| topic.partitions.first())
+        .map_or(0, |partition| partition.replicas.len());
+
     Ok(json!({
         "name": name,
         "owner": server.read(|state| state.engine.source_owners.get(name).map(|owner| owner.principal.clone())),
@@ -147,20 +155,22 @@ pub(super) fn function(server: &Server, name: &str, text: &str) -> Result<Json> 
         .find(|entry| entry.name == name);
     let Entry { signatures, about, kind, .. } =
         found.ok_or_else(|| Error::statement(format!("Can't find any functions with the name '{name}'.")))?;
-    let one = |signature: &str| {
+
+    let describe_signature = |signature: &str| {
         let (parameters, result) = signature.split_once("->").unwrap_or((signature, ""));
         let parameters = parameters.trim().trim_start_matches('(').trim_end_matches(')');
         let arguments: Vec<Json> = parameters
             .split(", ")
-            .filter(|one| !one.is_empty())
-            .map(|one| {
-                let kind = one.trim_end_matches("...");
-                json!({"name": "", "type": kind, "description": "", "isVariadic": kind != one})
+            .filter(|parameter| !parameter.is_empty())
+            .map(|parameter| {
+                let kind = parameter.trim_end_matches("...");
+                json!({"name": "", "type": kind, "description": "", "isVariadic": kind != parameter})
             })
             .collect();
         json!({"arguments": arguments, "returnType": result.trim(), "description": about})
     };
-    let functions: Vec<Json> = signatures.split(';').map(str::trim).map(one).collect();
+    let functions: Vec<Json> = signatures.split(';').map(str::trim).map(describe_signature).collect();
+
     let fields = [
         ("name", name.into()),
         ("description", about.into()),
@@ -178,60 +188,64 @@ pub(super) fn running(server: &Server, id: &str, session: &Session) -> Result<Js
     let caller = &session.caller;
     let health = server.0.queries.health(id);
     server.read(|state| {
-        let known = state.engine.queries.get(id).ok_or_else(|| {
+        let query = state.engine.queries.get(id).ok_or_else(|| {
             let near = crate::error::did_you_mean(id, state.engine.queries.keys().map(String::as_str));
             Error::statement(format!(
                 "Query with id:{id} does not exist, use SHOW QUERIES to view the full set of queries.{near}"
             ))
         })?;
+
         let may_on_input = |operation| {
-            known
+            query
                 .planned
                 .reads
                 .iter()
                 .all(|source| caller.allows(operation, ResourceType::Topic, &source.topic))
         };
-        let (sees_values, sees_input) = (
-            may_on_input(Operation::Read),
-            may_on_input(Operation::Describe)
-                || session.owns(known)
-                || caller.allows_on_cluster(Operation::Describe),
-        );
+        let sees_values = may_on_input(Operation::Read);
+        let sees_input = may_on_input(Operation::Describe)
+            || session.owns(query)
+            || caller.allows_on_cluster(Operation::Describe);
         let if_visible = |text: String| if sees_input { text } else { String::new() };
+
+        // Errors may quote records, so only a caller who may read the input sees their text.
         let reason = health.reason.map(|reason| if sees_input { reason } else { HIDDEN.to_owned() });
         let failures = health.error.into_iter().map(|text| (text, "SYSTEM"));
-        let errors = failures.chain(known.planned.problems.last().into_iter().map(|text| (text, "USER")));
+        let errors = failures.chain(query.planned.problems.last().into_iter().map(|text| (text, "USER")));
         let errors = errors.map(|(text, kind)| (if sees_values { text } else { HIDDEN.to_owned() }, kind));
         let errors = reason.clone().map(|reason| (reason, "SYSTEM")).into_iter().chain(errors);
         let errors: Vec<Json> =
             errors.map(|(text, kind)| json!({"errorMessage": text, "type": kind})).collect();
-        let reads = known.planned.reads.iter().filter(|_| sees_input);
+
+        let reads = query.planned.reads.iter().filter(|_| sees_input);
         let reads: Vec<&str> = reads.map(|source| source.name.as_str()).collect();
+
         let sees_server = caller.allows_on_cluster(Operation::DescribeConfigs);
-        let properties: serde_json::Map<String, Json> = (known.properties.0.iter())
+        let properties: serde_json::Map<String, Json> = (query.properties.0.iter())
             .filter(|(name, value)| sees_server || server.0.properties.0.get(*name) != Some(value))
             .map(|(name, value)| {
                 (name.clone(), if is_secret(name, value) { "[hidden]" } else { value }.into())
             })
             .collect();
+
         Ok(json!({
             "id": id,
-            "statementText": if_visible(known.sql.clone()),
-            "windowType": known.planned.windowing.map(|windowing| windowing.word()),
-            "fields": fields(&known.planned.schema),
+            "statementText": if_visible(query.sql.clone()),
+            "windowType": query.planned.windowing.map(|windowing| windowing.word()),
+            "fields": fields(&query.planned.schema),
             "sources": reads,
-            "sinks": [known.sink.name],
-            "topology": if_visible(known.planned.topology.describe()),
-            "executionPlan": if_visible(known.planned.outline.to_string()),
+            "sinks": [query.sink.name],
+            "topology": if_visible(query.planned.topology.describe()),
+            "executionPlan": if_visible(query.planned.outline.to_string()),
             "overriddenProperties": properties,
             "ksqlHostQueryStatus": {},
             "queryType": "PERSISTENT",
             "queryErrors": errors,
-            "recordsSetAside": known.planned.problems.count(),
-            "recordsUnmatched": known.planned.problems.unmatched(),
+            "recordsSetAside": query.planned.problems.count(),
+            "recordsUnmatched": query.planned.problems.unmatched(),
             "tasksMetadata": [],
             "state": health.state,
-            "owner": known.owner.as_ref().map(|owner| &owner.principal),
+            "owner": query.owner.as_ref().map(|owner| &owner.principal),
             "pauseReason": reason,
         }))
     })
@@ -261,6 +275,7 @@ pub(super) fn planned(server: &Server, inner: &Statement, text: &str, session: &
     ))
 }
 
+/// Returns the response to the EXPLAIN of a query that is not running.
 pub(crate) fn explained(
     Explained { schema, outline, sources, planned }: &Explained,
     text: &str,

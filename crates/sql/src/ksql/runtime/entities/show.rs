@@ -1,4 +1,4 @@
-//! SHOW …
+//! The responses to SHOW statements.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,11 +36,12 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
                 .catalog
                 .sources
                 .values()
-                .filter(|one| one.kind == kind && session.caller.sees_topic(&one.topic))
+                .filter(|source| source.kind == kind && session.caller.sees_topic(&source.topic))
                 .cloned()
                 .collect()
         })
     };
+
     match show {
         Show::Streams { extended: true } => {
             super::describe::all(server, Kind::Stream, true, text, &session.caller).await
@@ -64,9 +65,11 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
             });
             let mut all: Vec<Json> = all.collect::<Result<_>>()?;
             all.extend(push_queries(server, *extended, session));
+
             let (kind, field) =
                 if *extended { ("query_descriptions", "queryDescriptions") } else { ("queries", "queries") };
-            // ksqlDB's clients take each entry of their list for a query that they can TERMINATE.
+            // Views get a field of their own, because ksqlDB's clients take each entry of the list of queries for a
+            // query that they can TERMINATE.
             Ok(entity(
                 kind,
                 text,
@@ -77,11 +80,11 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
             let properties = server.read(|state| state.engine.properties.clone());
             let own = properties.0.iter().map(|(name, value)| (name, value, "SERVER"));
             let given = session.properties.iter().map(|(name, value)| (name, value, "SESSION"));
-            let one = |(name, value, level): (&String, &String, _)| {
+            let describe_property = |(name, value, level): (&String, &String, _)| {
                 let is_secret = crate::settings::property_validation::is_secret(name, value);
                 json!({"name": name, "scope": "KSQL", "value": if is_secret { "[hidden]" } else { value }, "editable": true, "level": level})
             };
-            let all: Vec<Json> = own.chain(given).map(one).collect();
+            let all: Vec<Json> = own.chain(given).map(describe_property).collect();
             let changed: Vec<&String> = session.properties.keys().collect();
             let fields = [
                 ("properties", all.into()),
@@ -93,9 +96,9 @@ pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Ses
         Show::Functions => {
             let entries = server.read(|state| function_reference::all(&state.engine.catalog)).into_iter();
             let mut all: Vec<Json> = entries
-                .map(|one| json!({"name": one.name, "type": one.kind, "category": one.category}))
+                .map(|function| json!({"name": function.name, "type": function.kind, "category": function.category}))
                 .collect();
-            all.sort_by_key(|one| one["name"].as_str().map(str::to_owned));
+            all.sort_by_key(|function| function["name"].as_str().map(str::to_owned));
             Ok(entity("function_names", text, &[("functions", all.into())]))
         }
         Show::Types => {
@@ -133,7 +136,8 @@ fn query(server: &Server, id: &str) -> Result<Json> {
     })
 }
 
-/// Anyone who knows the id of a push query can end it, so only its user and administrators see it.
+/// Lists the push queries. Anyone who knows the id of a push query can end it, so only its user and administrators see
+/// it.
 fn push_queries(server: &Server, extended: bool, session: &Session) -> impl Iterator<Item = Json> {
     let user = session.user.as_ref().map(|user| &user.principal);
     let mut all = server.0.clients.list();
@@ -146,9 +150,12 @@ fn push_queries(server: &Server, extended: bool, session: &Session) -> impl Iter
             }),
             false => json!({"queryString": sql, "sinkKafkaTopics": [], "statusCount": {"RUNNING": 1}}),
         };
-        (entry["id"], entry["queryType"], entry["state"]) = (id.into(), "PUSH".into(), "RUNNING".into());
-        (entry["sinks"], entry["owner"], entry["recordsSetAside"]) =
-            (json!([]), owner.into(), problems.count().into());
+        entry["id"] = id.into();
+        entry["queryType"] = "PUSH".into();
+        entry["state"] = "RUNNING".into();
+        entry["sinks"] = json!([]);
+        entry["owner"] = owner.into();
+        entry["recordsSetAside"] = problems.count().into();
         entry
     })
 }
@@ -158,7 +165,8 @@ async fn topics_of_members(server: &Server, session: &Session) -> Result<Vec<Vec
     let groups = server.0.admin.list_consumer_groups(&[], &[]).await.map_err(unreachable)?;
     let mut ids: Vec<&str> = groups.iter().map(|group| group.group_id.as_str()).collect();
     ids.retain(|id| session.caller.allows(Operation::Describe, ResourceType::Group, id));
-    let topics = |member: MemberDescription| member.assignment.into_iter().map(|one| one.topic).collect();
+    let topics =
+        |member: MemberDescription| member.assignment.into_iter().map(|partition| partition.topic).collect();
     let described = server.0.admin.describe_consumer_groups(&ids).await.into_values().flatten();
     Ok(described.map(|group| group.members.into_iter().map(topics).collect()).collect())
 }
@@ -170,19 +178,21 @@ async fn topics(server: &Server, all: bool, extended: bool, text: &str, session:
     names.sort();
     let found = admin.describe_topics(&names).await.map_err(unreachable)?;
     let groups = if extended { topics_of_members(server, session).await? } else { Vec::new() };
-    let one = |topic: client::admin::TopicDescription| {
+
+    let describe_topic = |topic: client::admin::TopicDescription| {
         let replicas: Vec<usize> =
             topic.partitions.iter().map(|partition| partition.replicas.len()).collect();
-        let mut one = json!({"name": &*topic.name, "replicaInfo": replicas});
+        let mut entry = json!({"name": &*topic.name, "replicaInfo": replicas});
         if extended {
             let readers =
                 groups.iter().map(|members| members.iter().filter(|own| own.contains(&topic.name)).count());
-            one["consumerCount"] = readers.clone().sum::<usize>().into();
-            one["consumerGroupCount"] = readers.filter(|count| *count > 0).count().into();
+            entry["consumerCount"] = readers.clone().sum::<usize>().into();
+            entry["consumerGroupCount"] = readers.filter(|count| *count > 0).count().into();
         }
-        one
+        entry
     };
-    let topics: Vec<Json> = found.into_iter().flatten().map(one).collect();
+
+    let topics: Vec<Json> = found.into_iter().flatten().map(describe_topic).collect();
     let kind = if extended { "kafka_topics_extended" } else { "kafka_topics" };
     Ok(entity(kind, text, &[("topics", topics.into())]))
 }

@@ -40,6 +40,7 @@ pub(crate) async fn explain(
     let verb = standard::tokens(statement)
         .next()
         .filter(|verb| statement[verb.clone()].eq_ignore_ascii_case("explain"))?;
+
     let description = if standard::is_query(statement) {
         if !server.names_view(statement, session) {
             return None;
