@@ -126,7 +126,7 @@ impl Options {
             .map_err(schema_registry::failed)
     }
 
-    /// ksqlDB's defaults.
+    /// Returns options with ksqlDB's defaults.
     pub fn new(client: ClientOptions) -> Self {
         Self {
             client,
@@ -137,6 +137,7 @@ impl Options {
     }
 }
 
+/// The state of a running server, which all its handles share.
 pub(crate) struct Inner {
     pub(crate) options: Secured<Options>,
     pub(crate) client: Secured,
@@ -161,7 +162,7 @@ pub(crate) struct Inner {
     pub(crate) captured_tables: Arc<CapturedTables>,
     pub(crate) sampled_columns: SampledColumns,
     pub(crate) views: ViewRuntime,
-    /// One for each pull query that has a thread.
+    /// The permits of pull queries: each query that has a thread holds one.
     pub(crate) pull_permits: Arc<Semaphore>,
     pub(crate) pull_permits_max: usize,
     pub(crate) shared_memory: shared_memory::SharedMemory,
@@ -172,7 +173,7 @@ pub(crate) struct Inner {
     pub(crate) tasks: Mutex<JoinSet<()>>,
 }
 
-/// A handle to a running server. Clones share it.
+/// A handle to a running server. Clones share the server.
 #[derive(Clone)]
 pub struct Server(pub(crate) Arc<Inner>);
 
@@ -211,13 +212,17 @@ impl Server {
         if let Some(client) = options.take_registry_client()? {
             registry = schema_registry::Registry::Remote(client);
         }
-        options.check()?.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in options.check()? {
+            tracing::warn!("{warning}");
+        }
+
         let mut properties = Properties::default();
         let security = options.take_security()?;
         properties.overlay(options.properties.clone());
         if let Some(state_dir) = properties.get("state.dir") {
             options.state_dir = state_dir.into();
         }
+
         let options = security.attach(options);
         let client = client_of(&options);
         let admin = client.clone().admin().await.map_err(unreachable)?;
@@ -225,6 +230,8 @@ impl Server {
         let producer = client.producer().build().await.map_err(unreachable)?;
         let owners = Arc::new(Owners::new(admin.clone(), !options.security.properties().is_empty()));
         let captured_tables = Arc::new(CapturedTables::new(client.clone(), admin.clone()));
+
+        // Opening the command topic replays it, so the state first gets the functions that its statements may call.
         let mut state = State::new(registry.schemas(), properties.clone());
         let runtime = tokio::runtime::Handle::current();
         state.schema_access = Some(schema_access::SchemaAccess { owners: owners.clone(), runtime });
@@ -235,6 +242,7 @@ impl Server {
             .extend(functions.into_iter().map(|function| (function.0.name.clone(), function.0)));
         let state = Shared::new(base::sync::RwLock::new(state));
         let statements = Statements::open(&options, state.clone()).await?;
+
         let directory =
             options.state_dir.join(state_dir::name(&format!("_confluent-ksql-{}tables", options.service_id)));
         let tables = Tables::open(&client, &directory, &properties).await?;
@@ -252,6 +260,7 @@ impl Server {
             supervision,
         );
         let pull_permits_max = (properties.limit(limits::CONCURRENCY) as usize).min(Semaphore::MAX_PERMITS);
+
         let inner = Inner {
             shared_memory: shared_memory::SharedMemory::new(properties.limit(limits::SHARED_MEMORY)),
             options,
@@ -283,6 +292,7 @@ impl Server {
             monitor: Default::default(),
             clients: Clients::default(),
         };
+
         let server = Self(Arc::new(inner));
         server.spawn(server.0.tables.clone().maintain(server.0.state.clone()));
         server.spawn(server.0.tables.halts.clone().maintain(server.0.state.clone(), server.0.owners.clone()));
@@ -310,7 +320,7 @@ impl Server {
         self.read(|state| state.engine.clone())
     }
 
-    /// Its REST API.
+    /// Returns the routes of the server's REST API.
     pub fn router(&self) -> axum::Router {
         rest::router(self.clone())
     }
@@ -323,8 +333,9 @@ impl Server {
         tokio::join!(self.0.queries.close(), self.0.tables.close());
     }
 
-    pub(crate) fn read<T>(&self, ask: impl FnOnce(&State) -> T) -> T {
-        ask(&self.0.state.read())
+    /// Reads the replayed state under its lock.
+    pub(crate) fn read<T>(&self, reader: impl FnOnce(&State) -> T) -> T {
+        reader(&self.0.state.read())
     }
 }
 
@@ -332,6 +343,7 @@ pub(crate) fn client_of(options: &Secured<Options>) -> Secured {
     options.security.attach(options.client.clone())
 }
 
+/// Converts an error of the Kafka client to a server error.
 pub(crate) fn unreachable(error: client::Error) -> Error {
     Error::server(error.to_string())
 }

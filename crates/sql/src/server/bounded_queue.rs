@@ -3,7 +3,7 @@
 use tokio::sync::mpsc::Sender;
 use tokio::sync::mpsc::error::TrySendError;
 
-/// An item is queued only behind as many others as would fit into this if they had its size.
+/// An item is queued only behind as many others as would fit into this many bytes if they had its size.
 const QUEUED_BYTES: usize = 4 << 20;
 
 /// The free slots that an item waits for. One slot may be reserved for a final error.

@@ -18,18 +18,26 @@ use crate::settings::limits::IDLE_TIMEOUT;
 use crate::settings::property_validation::EAGER_OUTER_JOIN;
 use crate::storage::table_shards::membership::Announcement;
 
-/// Format 2 repartitions join sides whose key formats differ, and is subject to more checks. Format 3 checks the columns
-/// of a source against its registered schemas. Format 4 stores the plan of a query, and writes a bare Avro `bytes` value
-/// without its length. Format 5 adds the owner, which servers of earlier formats ignore. Format 6 has plans of version 2,
-/// and format 7 those of version 3, with the ids of their input topics. Format 8 has plans of version 4, and entries that add
-/// those ids to older queries. Format 9 has plans of version 5. Format 10 tells whose records a table's topic has, and
-/// generates no query id that is in use. Format 11 has plans of version 6, and views.
+/// The format of the entries that this server writes. An entry is replayed by the rules of its own format.
+///
+/// | From format | Rules and contents |
+/// |---|---|
+/// | 2 | Join sides whose key formats differ are repartitioned, and more checks apply. |
+/// | 3 | The columns of a source are checked against its registered schemas. |
+/// | 4 | The plan of a query is stored. A bare Avro `bytes` value is written without its length. |
+/// | 5 | The owner is stored. |
+/// | 6 | Plans have version 2. |
+/// | 7 | Plans have version 3, and the ids of their input topics are stored. |
+/// | 8 | Plans have version 4. An entry can add topic ids to queries that lack them. |
+/// | 9 | Plans have version 5. |
+/// | 10 | An entry tells whose records a table's topic has. No query id that is in use is generated. |
+/// | 11 | Plans have version 6. An entry can change views. |
 pub(crate) const FORMAT: u32 = 11;
 
 /// A statement in the command topic, with all inputs needed to replay it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    /// [`FORMAT`] when it was written. Format 1 did not have this field.
+    /// The [`FORMAT`] that the entry was written in. Entries of format 1 lack this field, which then reads as 0.
     #[serde(default)]
     pub(crate) format: u32,
     pub(crate) sql: String,
@@ -48,7 +56,7 @@ pub(crate) struct Entry {
     /// See [`crate::ksql::engine::Persistent::topic_ids`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) topic_ids: BTreeMap<String, String>,
-    /// The same for queries that were stored without them, by query id. Such an entry has no statement.
+    /// The topic ids of queries that were stored without them, by query id. Such an entry has no statement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) added_topic_ids: BTreeMap<String, BTreeMap<String, String>>,
     /// Whether the topic of the source that the statement creates keeps records from before it.
@@ -57,7 +65,8 @@ pub(crate) struct Entry {
     /// The end offsets of a dropped table's partitions, by topic. Such an entry has no statement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) dropped_table_ends: BTreeMap<String, Vec<i64>>,
-    /// For a CREATE TABLE without columns, which a server before 1.2 sets aside.
+    /// The columns and formats that were inferred for a CREATE TABLE without columns. A server before 1.2 skips such a
+    /// statement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inferred_table: Option<crate::ksql::schema_inference::InferredTable>,
     /// One transaction of standard SQL. Such an entry has no statement, so servers of earlier formats ignore it.
@@ -80,6 +89,7 @@ pub(crate) struct Outcome {
     pub(crate) query: Option<String>,
 }
 
+/// What a server knows from replaying the command topic.
 pub(crate) struct State {
     pub(crate) engine: Engine,
     pub(crate) set_aside: Vec<SetAside>,
@@ -93,7 +103,8 @@ pub(crate) struct State {
     changed: watch::Sender<u64>,
 }
 
-const OUTCOMES: usize = 1000;
+/// How many recent outcomes are kept.
+const OUTCOMES_MAX: usize = 1000;
 
 impl State {
     pub(crate) fn new(schemas: SchemasRef, properties: Properties) -> Self {
@@ -138,7 +149,9 @@ impl State {
         let facts = Facts::new(&self.schemas, entry.subjects.clone());
         engine.catalog.schemas = self.restricted(SchemasRef(facts.clone()), entry.owner.as_ref());
         engine.catalog.partitions.extend(entry.partitions.clone());
-        // They change a plan, so the server's values count only if they were stored with the statement.
+
+        // These two properties change a plan, so the server's values count only if they were stored with the
+        // statement.
         engine
             .properties
             .0
@@ -147,11 +160,15 @@ impl State {
         engine.catalog.replayed_format = Some(entry.format);
         engine.catalog.inferred_table = entry.inferred_table.clone();
         engine.owner = entry.owner.clone();
+
         let mut effects = Vec::new();
         for (statement, text) in engine.prepare(&entry.sql)? {
             effects.push(engine.execute(&statement, &text, 0)?);
         }
-        (engine.properties, engine.owner) = (self.engine.properties.clone(), None);
+
+        // The entry's properties and owner apply only to its own statements.
+        engine.properties = self.engine.properties.clone();
+        engine.owner = None;
         for effect in &effects {
             match effect {
                 Effect::AlteredSystem { name, value } => {
@@ -168,13 +185,16 @@ impl State {
                 _ => {}
             }
         }
+
         for (id, topic_ids) in &entry.added_topic_ids {
             if let Some(query) = engine.queries.get_mut(id).filter(|query| query.topic_ids.is_empty()) {
                 query.topic_ids = topic_ids.clone();
             }
         }
+
         engine.catalog.schemas = self.schemas.clone();
-        (engine.catalog.replayed_format, engine.catalog.inferred_table) = (None, None);
+        engine.catalog.replayed_format = None;
+        engine.catalog.inferred_table = None;
         engine.views = engine.views.changed(&entry.views)?;
         entry.subjects = facts.subjects();
         Ok((engine, effects))
@@ -187,6 +207,7 @@ impl State {
         if let Some(conflict) = engine.views.conflicts(&engine.catalog).difference(&known).next() {
             return Err(Error::statement(conflict));
         }
+
         for effect in &effects {
             if let Effect::Started(id) = effect
                 && !self.engine.queries.contains_key(id)
@@ -210,7 +231,7 @@ impl State {
                 }
                 self.table_topics.on_entry(&entry);
                 self.engine = engine;
-                Ok(effects.last().map_or_else(|| Outcome { message: String::new(), query: None }, told))
+                Ok(effects.last().map_or_else(|| Outcome { message: String::new(), query: None }, outcome_of))
             }
             Err(error) => {
                 tracing::warn!(
@@ -223,7 +244,8 @@ impl State {
                 Err(error)
             }
         };
-        if self.outcomes.len() == OUTCOMES {
+
+        if self.outcomes.len() == OUTCOMES_MAX {
             self.outcomes.pop_front();
         }
         self.outcomes.push_back((id.to_owned(), outcome));
@@ -240,10 +262,10 @@ impl State {
 }
 
 /// Converts an effect to the outcome reported to the client.
-pub(crate) fn told(effect: &Effect) -> Outcome {
+pub(crate) fn outcome_of(effect: &Effect) -> Outcome {
     let (message, query) = match effect {
         Effect::Done(text) => (text.clone(), None),
-        Effect::Created(source) => (format!("{} created", capital(source.kind.word())), None),
+        Effect::Created(source) => (format!("{} created", capitalize(source.kind.word())), None),
         Effect::Started(id) => (format!("Created query with ID {id}"), Some(id.clone())),
         Effect::Dropped { source, delete_topic: _ } => {
             (format!("Source `{}` (topic: {}) was dropped.", source.name, source.topic), None)
@@ -259,7 +281,7 @@ pub(crate) fn told(effect: &Effect) -> Outcome {
     Outcome { message, query }
 }
 
-fn capital(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     word[..1].to_uppercase() + &word[1..]
 }
 
@@ -630,7 +652,8 @@ mod tests {
         state.apply(2, "c", entry("CREATE STREAM o AS SELECT x + 1 AS y FROM s;"));
         assert_eq!(state.outcome("a").unwrap().as_ref().unwrap().message, "Stream created");
         assert_eq!(state.outcome("c").unwrap().as_ref().unwrap().query.as_deref(), Some("CSAS_O_1"));
-        let aside: Vec<(i64, &str)> = state.set_aside.iter().map(|one| (one.offset, &*one.sql)).collect();
+        let aside: Vec<(i64, &str)> =
+            state.set_aside.iter().map(|skipped| (skipped.offset, &*skipped.sql)).collect();
         assert_eq!(aside, [(1, "CREATE STREAM broken AS SELECT nothing FROM s;")]);
         assert_eq!(*state.changes().borrow(), 3);
     }

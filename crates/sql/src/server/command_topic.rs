@@ -11,12 +11,14 @@ use crate::error::{Error, Result};
 use crate::ksql::engine::{Effect, Engine};
 use crate::storage::table_shards::membership::Announcement;
 
+/// Writes entries to the command topic, and replays the topic into the shared state.
 pub(crate) struct Statements {
     journal: Journal,
     state: Shared<State>,
 }
 
-/// The key of records that are not statements. Older versions skip them, so announcements use it too.
+/// The key of records that are not statements. Servers of every version skip such records when they replay statements,
+/// so announcements use this key too.
 const MARK: &str = "mark";
 
 /// A write failure, caused by the statement or by the cluster.
@@ -30,15 +32,16 @@ impl From<client::Error> for Refused {
 
 impl Statements {
     pub(crate) async fn open(options: &client::Secured<Options>, state: Shared<State>) -> Result<Self> {
-        let told = state.clone();
+        let replayed_state = state.clone();
         let replay = move |offset: i64, key: &Bytes, value: Option<&Bytes>| {
             let id = String::from_utf8_lossy(key);
             let Some(value) = value else { return };
-            let mut state = told.write();
+            let mut state = replayed_state.write();
             if id == MARK {
-                return serde_json::from_slice(value)
-                    .into_iter()
-                    .for_each(|announcement| state.announce(announcement));
+                if let Ok(announcement) = serde_json::from_slice(value) {
+                    state.announce(announcement);
+                }
+                return;
             }
             match serde_json::from_slice::<Entry>(value) {
                 Ok(entry) => state.apply(offset, &id, entry),
@@ -48,6 +51,7 @@ impl Statements {
                 }
             }
         };
+
         let journal = JournalOptions {
             client: options.client.clone(),
             topic: options.command_topic(),
@@ -74,15 +78,18 @@ impl Statements {
     ) -> Result<Outcome> {
         let random = || std::hash::RandomState::new().build_hasher().finish();
         let id = format!("{:016x}{:016x}", random(), random());
+
         let state = || self.state.read();
         let decide = || {
-            let (state, mut entry) = (state(), Entry { plan: None, ..entry.clone() });
+            let state = state();
+            let mut entry = Entry { plan: None, ..entry.clone() };
             let (after, effects) = state.attempt_new(&mut entry).map_err(Refused)?;
             check(&state.engine, &after, &effects).map_err(Refused)?;
             let value = serde_json::to_vec(&entry).expect("entries are JSON");
             Ok(((), vec![(Bytes::from(id.clone()), Some(value.into()))]))
         };
         self.journal.write(decide).await.map_err(|Refused(error)| error)?;
+
         let outcome = state().outcome(&id).cloned();
         outcome.unwrap_or_else(|| Err(Error::server("the statement was written, but its outcome is unknown")))
     }

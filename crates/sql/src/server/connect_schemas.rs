@@ -1,5 +1,5 @@
-//! Corrects the inferred columns of a topic that Ottla's Connect writes. Its JSON has a price of 5.00 as `5`, and only the
-//! schema that a header names tells that it is no integer.
+//! Corrects the inferred columns of a topic that Ottla's Connect writes. Connect's JSON has a price of 5.00 as `5`,
+//! and only the schema that a header names shows that the column is not an integer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::record_formats::json_column_inference::misfit;
 
 const CACHED_MAX: usize = 1000;
 
-/// By their hashes.
+/// The cached schemas of Connect, by their hashes.
 pub(crate) type ConnectSchemas = Mutex<BTreeMap<String, Arc<Json>>>;
 
 fn schema_hash(record: &ConsumerRecord) -> Option<String> {
@@ -43,7 +43,7 @@ fn field<'a>(schema: &'a Json, name: &str) -> &'a Json {
         .unwrap_or(&Json::Null)
 }
 
-/// The type that a value with a fraction would have given.
+/// Replaces BIGINT by DOUBLE wherever the schema of Connect allows fractions.
 fn widened(kind: &SqlType, schema: &Json) -> SqlType {
     match kind {
         SqlType::Bigint if has_fractions(schema) => SqlType::Double,
@@ -56,13 +56,15 @@ fn widened(kind: &SqlType, schema: &Json) -> SqlType {
 }
 
 impl Server {
+    /// Looks a schema up by its hash: in the cache, and then in the topics where Connect stores its schemas.
     pub(crate) async fn connect_schema(&self, hash: String) -> Result<Option<Arc<Json>>> {
         if let Some(schema) = self.0.connect_schemas.lock().get(&hash) {
             return Ok(Some(schema.clone()));
         }
+
         let topics = self.0.admin.list_topics(true).await.map_err(unreachable)?;
         let mut scan = TopicScan::connect(self, &Arc::default()).await?;
-        // A user may create a topic that only contains this name.
+        // Only the prefix counts, because a user may create a topic whose name merely contains it.
         for topic in topics.iter().filter(|topic| topic.starts_with(CONNECT_SCHEMAS_PREFIX)) {
             let ranges = scan.ranges(topic, &(0..=i64::MAX), 0).await?;
             scan.add(ranges)?;
@@ -83,7 +85,8 @@ impl Server {
         Ok(None)
     }
 
-    /// Keeps the inferred types if the schema cannot be read, or a sampled number would lose digits.
+    /// Widens the sampled column types of a source by the schema that Connect wrote its records with. Keeps the
+    /// inferred types if the schema cannot be read, or a sampled number would lose digits.
     pub(crate) async fn with_connect_types(&self, source: Source, sample: &[ConsumerRecord]) -> Source {
         let Some(hash) = sample.iter().rev().find_map(schema_hash).filter(|_| source.is_sampled()) else {
             return source;
@@ -96,6 +99,7 @@ impl Server {
             )
         });
         let Ok(Some(schema)) = schema else { return source };
+
         let mut typed = source.clone();
         for column in &mut typed.schema.0 {
             column.kind = widened(&column.kind, field(&schema, &column.name));

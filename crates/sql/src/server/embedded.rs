@@ -32,10 +32,10 @@ impl Beside {
 }
 
 async fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr, Access)> {
-    let taken = |error: std::io::Error| Error::server(format!("cannot bind {address}: {error}"));
-    base::platform::check_port_is_free(address).map_err(taken)?;
-    let listener = TcpListener::bind(address).await.map_err(taken)?;
-    let address = listener.local_addr().map_err(taken)?;
+    let bind_error = |error: std::io::Error| Error::server(format!("cannot bind {address}: {error}"));
+    base::platform::check_port_is_free(address).map_err(bind_error)?;
+    let listener = TcpListener::bind(address).await.map_err(bind_error)?;
+    let address = listener.local_addr().map_err(bind_error)?;
     Ok((listener, address, Access::default().local_names_only(address.ip().is_loopback())))
 }
 
@@ -69,10 +69,13 @@ pub async fn beside_node_with(
     let schemas = opened.map_err(|error| Error::server(error.message))?;
     let (listener, registry, access) = bind(registry).await?;
     tokio::spawn(http_server::serve(listener, registry::router(schemas.clone()), access));
+
     let mut options = Options::new(client);
     options.state_dir = folder.to_owned();
     // In local development, queries should include existing records.
     options.properties = vec![("ksql.streams.auto.offset.reset".to_owned(), "earliest".to_owned())];
+
+    // The embedded registry is used directly, so a property that names its URL is left out.
     let own = [format!("http://{registry}"), format!("http://localhost:{}", registry.port())];
     let is_own_registry = |name: &str, url: &str| {
         name == "ksql.schema.registry.url" && own.iter().any(|own| own == url.trim_end_matches('/'))
@@ -83,6 +86,7 @@ pub async fn beside_node_with(
     if let Some((_, id)) = properties.iter().rfind(|(name, _)| name == "ksql.service.id") {
         options.service_id.clone_from(id);
     }
+
     let server = Server::open(options, schemas).await?;
     let (listener, sql, access) = bind(sql).await?;
     server.listen(listener, access).await?;
@@ -95,7 +99,8 @@ pub async fn beside_node_with(
 /// The listener fails.
 pub async fn registry_on_demand(cluster: &str, listener: std::net::TcpListener) -> std::io::Result<()> {
     listener.set_nonblocking(true)?;
-    let (client, routes) = (ClientOptions::new(cluster), Arc::new(tokio::sync::OnceCell::new()));
+    let client = ClientOptions::new(cluster);
+    let routes = Arc::new(tokio::sync::OnceCell::new());
     let answer = move |request: axum::extract::Request| async move {
         let open =
             || async { SchemaRegistry::open(registry::Options::new(client)).await.map(registry::router) };

@@ -10,7 +10,7 @@ use crate::ksql::engine::{Engine, Persistent};
 use crate::ksql::streaming_query::Planned;
 
 const TOPIC_NAME_LENGTH_MAX: usize = 249;
-/// Leaves room for suffixes in a string of Kafka's protocol.
+/// The longest application id. The limit leaves room for suffixes in a string of Kafka's protocol.
 const APPLICATION_LENGTH_MAX: usize = 32_000;
 
 /// Returns the consumer group of a query, which is also the prefix of its internal topics.
@@ -68,6 +68,7 @@ pub(crate) fn check_new(query: &Persistent, is_id_given: bool, engine: &Engine) 
             "Invalid QUERY_ID {id:?}: it must have 1 to {TOPIC_NAME_LENGTH_MAX} bytes and no control characters, and cannot be a path."
         )));
     }
+
     let own = internal_topics("", query);
     let shares_topic = |other: &&Persistent| other.id != *id && !own.is_disjoint(&internal_topics("", other));
     match engine.queries.values().find(shares_topic) {

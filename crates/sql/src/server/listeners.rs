@@ -23,6 +23,7 @@ impl Server {
         let failed = |error: &dyn std::fmt::Display| Error::server(error.to_string());
         self.0.owners.set_access(&access);
         self.0.queries.reconcile();
+
         let sessions = Arc::<postgres::Cancellations>::default();
         for (property, dialect) in
             [(STANDARD_LISTENER, Dialect::Standard), (postgres::PROPERTY, Dialect::Ksql)]
@@ -41,6 +42,7 @@ impl Server {
             if access.has_cluster_users() && access.scheme() == "http" && !address.ip().is_loopback() {
                 tracing::warn!(%address, property, "PostgreSQL clients send their passwords in clear text: serve SQL over HTTPS, which requires TLS on this port too");
             }
+
             let socket = access.acceptor(socket).map_err(|error| failed(&error))?;
             self.spawn(postgres::serve(
                 self.clone(),
@@ -50,6 +52,7 @@ impl Server {
                 sessions.clone(),
             ));
         }
+
         let address = listener.local_addr().map_err(|error| failed(&error))?;
         let url = match self.0.properties.get("ksql.advertised.listener") {
             Some(url) => url.trim().trim_end_matches('/').to_owned(),
@@ -67,15 +70,17 @@ impl Server {
             cluster_id,
             access.peer_client().map_err(|error| failed(&error))?,
         );
-        let (router, access) = (
-            self.router(),
-            access.open_to_all(|method, path| method == "GET" && [STATUS_PATH, PAGE_PATH].contains(&path)),
-        );
+
+        // The routes between servers check a secret of their own.
+        let router = self.router();
+        let access =
+            access.open_to_all(|method, path| method == "GET" && [STATUS_PATH, PAGE_PATH].contains(&path));
         self.spawn(async move {
             if let Err(error) = http_server::serve(listener, router, access).await {
                 tracing::error!(%error, "the SQL server's listener failed");
             }
         });
+
         let (tables, state) = (self.0.tables.clone(), self.0.state.clone());
         self.spawn(async move { tables.peers.watch(&state).await });
         self.0.statements.announce(announcement).await

@@ -10,7 +10,7 @@ fn is_input_table(source: &Source) -> bool {
 }
 
 impl Server {
-    /// `ranges` are those of the source's topic.
+    /// Returns a notice if retention may have deleted rows of a table. `ranges` are the offsets of the table's topic.
     pub(crate) async fn notice_of_lost_rows(&self, source: &Source, ranges: &Ranges) -> Option<String> {
         if !is_input_table(source) || ranges.values().all(|range| range.start == 0) {
             return None;
@@ -24,7 +24,7 @@ impl Server {
         })
     }
 
-    /// The same for the sources that a statement declares or starts to read.
+    /// Returns [`Self::notice_of_lost_rows`] for each of the sources that a statement declares or starts to read.
     pub(crate) async fn notes_of_lost_rows(&self, sources: &[std::sync::Arc<Source>]) -> Vec<String> {
         let mut notes = Vec::new();
         for source in sources.iter().filter(|source| is_input_table(source)) {

@@ -1,5 +1,5 @@
 //! Judges the persistent queries and the materialized views by their progress, and keeps the result for `ottla status`, the
-//! metrics and the health check. Those never wait for the cluster.
+//! metrics and the health check, so that those never wait for the cluster.
 //!
 //! Progress is read from committed offsets, so every server also notices a stall on another.
 
@@ -22,13 +22,14 @@ pub(crate) use offsets::Offsets;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(20);
-/// A new topic takes a moment to appear in the metadata.
+/// How long a topic must be missing before that is reported. A new topic takes a moment to appear in the metadata.
 const MISSING_TOPIC_MS: i64 = 10_000;
 
 /// The result of the last round.
 #[derive(Default)]
 pub(crate) struct Monitor(Mutex<Arc<Checked>>);
 
+/// What a round has found.
 #[derive(Clone, Default)]
 pub(crate) struct Checked {
     pub(crate) findings: Vec<Finding>,
@@ -41,7 +42,7 @@ pub(crate) struct ViewFigures {
     pub(crate) state: &'static str,
     pub(crate) lag: Option<i64>,
     pub(crate) errors: i64,
-    /// It can quote records.
+    /// The view's error message, which can quote records.
     pub(crate) message: Option<String>,
 }
 
@@ -52,28 +53,29 @@ pub(crate) struct Watched {
     pub(crate) owner: Option<String>,
 }
 
-/// What can only be judged over time. It is kept by group, which stays the same through a RENAME.
+/// What can only be judged over time about a query or a view. Histories are kept by group, which stays the same
+/// through a RENAME.
 #[derive(Default)]
 pub(crate) struct History {
     pub(crate) progress: Progress,
     pub(crate) skips: Skips,
-    /// The counts of the last round.
+    /// The totals of processed and rejected records at the last round.
     pub(crate) processed: u64,
     pub(crate) rejected: u64,
-    /// The records that were rejected then, but not yet counted as processed.
+    /// The records that were rejected by the last round, but not yet counted as processed.
     pub(crate) uncounted: u64,
     /// The offsets that a stopped view would miss if it were resumed.
     pub(crate) gap: u64,
-    /// Those that RESUME has skipped.
+    /// The offsets that RESUME has skipped.
     pub(crate) missed: u64,
 }
 
-/// One look at all queries and views.
+/// One check of all queries and views.
 pub(crate) struct Round<'a> {
     pub(crate) offsets: &'a Offsets,
     pub(crate) now_ms: i64,
     histories: &'a mut BTreeMap<String, History>,
-    /// Each with how long it must last before it is reported.
+    /// The findings of this round, each with the milliseconds that it must last before it is reported.
     suspicions: Vec<(Finding, i64)>,
     pub(crate) views: BTreeMap<Subject, ViewFigures>,
 }
@@ -87,6 +89,7 @@ impl Round<'_> {
         self.suspect(finding, 0);
     }
 
+    /// Reports a finding only once it has lasted for `patience_ms`.
     pub(crate) fn suspect(&mut self, finding: Finding, patience_ms: i64) {
         self.suspicions.push((finding, patience_ms));
     }
@@ -101,7 +104,7 @@ impl Round<'_> {
         true
     }
 
-    /// Samples its offsets. Returns its lag and the time of its last progress, if it is stalled.
+    /// Samples the progress of a query or a view. If it is stalled, returns its lag and the time of its last progress.
     pub(crate) fn stall(&mut self, watched: &Watched, position: i64) -> Option<(i64, i64)> {
         let lag = self.offsets.lag(watched);
         let now_ms = self.now_ms;
@@ -143,10 +146,11 @@ pub(crate) async fn run(server: Weak<Inner>) {
 impl Sampler {
     async fn check(&mut self, server: &Server) -> Result<Checked> {
         let watched = server.watched();
-        let groups = BTreeSet::from_iter(watched.iter().map(|one| &one.group));
+        let groups = BTreeSet::from_iter(watched.iter().map(|watched| &watched.group));
         self.histories.retain(|group, _| groups.contains(group));
         let offsets = self.reader.fetch(server, &watched).await?;
         self.failing_since_ms = None;
+
         let now_ms = now();
         let mut round = Round {
             offsets: &offsets,
@@ -157,13 +161,14 @@ impl Sampler {
         };
         server.check_queries(&mut round);
         server.check_views(&mut round).await;
+
         let Round { mut suspicions, views, .. } = round;
         self.onsets.date(suspicions.iter_mut().map(|(finding, _)| finding), now_ms);
         suspicions.retain(|(finding, patience_ms)| finding.has_lasted(*patience_ms, now_ms));
         Ok(Checked { findings: suspicions.into_iter().map(|(finding, _)| finding).collect(), views })
     }
 
-    /// Keeps the last result, and says so once that is old.
+    /// Handles a round that has failed: keeps the last result, and adds a finding once the failures have lasted.
     fn unchecked(&mut self, server: &Server, error: &Error) -> Checked {
         let since_ms = *self.failing_since_ms.get_or_insert_with(now);
         let mut checked = Checked::clone(&server.0.monitor.checked());
@@ -197,7 +202,8 @@ impl Server {
         let mut report = Report::default();
         report
             .findings
-            .extend(checked.findings.iter().filter(|one| one.subject.kind == Kind::Service).cloned());
+            .extend(checked.findings.iter().filter(|finding| finding.subject.kind == Kind::Service).cloned());
+
         for Watched { mut part, owner, .. } in self.watched() {
             let is_owner = session.user.as_ref().is_some_and(|user| Some(&user.principal) == owner.as_ref());
             if !is_owner && !part.writes.iter().all(|topic| caller.sees_topic(topic)) {
@@ -205,7 +211,9 @@ impl Server {
             }
             let may_read =
                 part.reads.iter().all(|topic| caller.allows(Operation::Read, ResourceType::Topic, topic));
-            for mut finding in checked.findings.iter().filter(|one| one.subject == part.subject).cloned() {
+            for mut finding in
+                checked.findings.iter().filter(|finding| finding.subject == part.subject).cloned()
+            {
                 if !may_read {
                     HIDDEN.clone_into(&mut finding.cause);
                 }

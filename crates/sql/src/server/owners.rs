@@ -33,7 +33,7 @@ type Needs<'a> = Vec<(Operation, &'a str)>;
 pub(crate) enum Verdict {
     Allowed,
     Denied(String),
-    /// The evidence cannot be read now.
+    /// The owner's ACLs or password cannot be read now.
     Unknown(String),
 }
 
@@ -86,11 +86,9 @@ impl Owners {
 
     /// Returns a verdict for each id of some work, from its owner and the permissions that it needs.
     pub(crate) async fn verdicts<K: Ord>(&self, owned: Vec<(K, &Owner, Needs<'_>)>) -> BTreeMap<K, Verdict> {
-        let scram_users = match self.has_acls() && owned.iter().any(|(_, owner, _)| owner.has_scram_password)
-        {
-            true => Some(self.scram_users().await),
-            false => None,
-        };
+        let needs_scram_users = self.has_acls() && owned.iter().any(|(_, owner, _)| owner.has_scram_password);
+        let scram_users = if needs_scram_users { Some(self.scram_users().await) } else { None };
+
         let (mut verdicts, mut callers) = (BTreeMap::new(), BTreeMap::new());
         for (id, owner, needs) in owned {
             let key = (&owner.principal, owner.address);
@@ -102,6 +100,8 @@ impl Owners {
                     .into_iter()
                     .find(|(operation, topic)| !caller.allows(*operation, ResourceType::Topic, topic))
             });
+
+            // A known denial wins over a check that has failed.
             let principal = &owner.principal;
             let verdict = match (missing, scram_users.as_ref().filter(|_| owner.has_scram_password)) {
                 (Ok(Some((operation, topic))), _) => {
@@ -120,6 +120,7 @@ impl Owners {
         verdicts
     }
 
+    /// Returns what the ACLs allow an owner now.
     pub(crate) async fn permissions(&self, owner: &Owner) -> Result<http_server::Caller> {
         let access = self.access.get().ok_or_else(|| Error::server("this server has no listener"))?;
         let principal = security::Principal::parse(&owner.principal);

@@ -45,6 +45,7 @@ impl Rejection {
     }
 }
 
+/// Checks that the caller may write the dead letter topic that the session's properties name.
 fn authorize_properties(session: &Session) -> Result<(), Denied> {
     let mut topics = session.properties.iter().filter(|(name, _)| bare(name) == owners::DEAD_LETTER_TOPIC);
     topics.try_for_each(|(_, topic)| session.caller.topic(Write, topic))
@@ -56,6 +57,7 @@ pub(crate) fn authorize_query(query: &Query, engine: &Engine, session: &Session)
     Checker { session, engine }.query(query)
 }
 
+/// Checks the ACLs of a session against the sources and queries of one engine.
 struct Checker<'a> {
     session: &'a Session,
     engine: &'a Engine,
@@ -84,9 +86,11 @@ impl Server {
         else {
             return Ok(None);
         };
+
         if session.owns(query) || session.caller.allows(Delete, ResourceType::Topic, &query.sink.topic) {
             return Ok(None);
         }
+
         let reader = self.0.owners.permissions(owner).await?;
         let is_revoked = |topic: &str| {
             session.caller.allows(Delete, ResourceType::Topic, topic)
@@ -158,7 +162,8 @@ impl Server {
         Ok(true)
     }
 
-    /// The first dead letter of a query may create its topic, with the server's login.
+    /// Checks the dead letter topic of a query as if the caller created it, because the first dead letter may create
+    /// the topic with the server's login.
     pub(crate) async fn check_dead_letter_topic(
         &self,
         caller: &Caller,
@@ -174,7 +179,7 @@ impl Server {
     }
 }
 
-/// A user that is over the limit can still replace a query.
+/// Enforces the limit of persistent queries per user. A user that is over the limit can still replace a query.
 fn check_query_count(session: &Session, before: &Engine, after: &Engine) -> Result<(), Error> {
     let count = |engine: &Engine| engine.queries.values().filter(|query| session.owns(query)).count() as u64;
     let limit = before.properties.limit(limits::USER_PERSISTENT);
@@ -290,7 +295,7 @@ impl Checker<'_> {
         query.sources().into_iter().try_for_each(|name| self.source(Read, name))
     }
 
-    /// Columns are inferred from the topic's schemas, or from any schema by its id.
+    /// Checks a WITH clause, because columns are inferred from the topic's schemas, or from any schema by its id.
     fn settings(&self, settings: &Settings, operation: Operation) -> Result<(), Denied> {
         // The planner refuses a clause that cannot be read before it uses any of it.
         let with = With::read(settings).unwrap_or_default();
@@ -301,6 +306,7 @@ impl Checker<'_> {
         }
     }
 
+    /// Checks an operation on the persistent query `id`.
     fn running(&self, operation: Operation, id: &str) -> Result<(), Denied> {
         match self.engine.queries.get(id) {
             Some(query) if self.session.owns(query) || self.may_delete(&query.sink.topic) => Ok(()),

@@ -36,9 +36,8 @@ impl Clients {
     /// Terminates a query. Returns `false` if it does not exist.
     pub(crate) fn remove(&self, id: &str) -> bool {
         let stop = self.0.lock().remove(&id.to_uppercase());
-        stop.is_some_and(|(_, stop)| {
-            stop.send_replace(true);
-            true
-        })
+        let Some((_, stop)) = stop else { return false };
+        stop.send_replace(true);
+        true
     }
 }

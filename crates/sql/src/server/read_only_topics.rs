@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 use crate::settings::Properties;
 use crate::settings::property_validation::{READ_ONLY_TOPICS, topic_patterns};
 
-/// With the patterns that the operator has added.
+/// The internal topics, and the topics that match a pattern which the operator has added.
 #[derive(Clone)]
 pub(crate) struct ReadOnlyTopics(Vec<Regex>);
 

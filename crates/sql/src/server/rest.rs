@@ -16,7 +16,7 @@ use http_server::{Caller, Denied, Operation, buffer_body};
 use super::Server;
 use crate::storage::table_shards::membership::{PAGE_PATH, STATUS_PATH};
 
-/// The limit of any request but a stream of inserts.
+/// The most bytes in the body of any request but a stream of inserts.
 const REQUEST_MAX: usize = 2 << 20;
 
 pub(crate) fn router(server: Server) -> Router {
@@ -77,10 +77,12 @@ async fn metrics(
             1,
         );
     }
+
     let checked = server.0.monitor.checked();
     for finding in &checked.findings {
         page.gauge(reports::findings::METRIC, reports::findings::METRIC_HELP, &finding.labels(), 1);
     }
+
     for view in server.watched_views() {
         let Some(figures) = checked.views.get(&view.part.subject) else { continue };
         let name = ("view", view.part.subject.name.as_str());
@@ -91,6 +93,7 @@ async fn metrics(
             page.gauge("ksql_view_lag", "The offsets of its inputs that it has not read", &[name], lag);
         }
     }
+
     for (table, (shards, bytes)) in server.0.tables.usage() {
         page.gauge(
             "ksql_table_shards",
@@ -100,10 +103,9 @@ async fn metrics(
         );
         page.gauge("ksql_table_disk_bytes", "The size of their files", &[("table", &table)], bytes as i64);
     }
-    let (servers, running) = (
-        server.0.tables.peers.members().len(),
-        server.0.pull_permits_max - server.0.pull_permits.available_permits(),
-    );
+
+    let servers = server.0.tables.peers.members().len();
+    let running = server.0.pull_permits_max - server.0.pull_permits.available_permits();
     page.gauge("ksql_servers", "The servers that share tables, including this one", &[], servers as i64);
     page.gauge("ksql_pull_queries_running", "Pull queries other than lookups by key", &[], running as i64);
     page.gauge("ksql_push_queries_running", "Push queries", &[], server.0.clients.count() as i64);

@@ -1,4 +1,4 @@
-//! The results of a client's query, for every protocol. Dropping them ends the query.
+//! The results of a client's query, for every protocol. Dropping the results ends the query.
 
 use std::sync::{Arc, OnceLock};
 
@@ -28,25 +28,26 @@ impl Found {
 }
 
 pub(crate) struct Results {
-    /// Empty for a pull query.
+    /// The id of a push query. Empty for a pull query.
     pub(crate) id: String,
     pub(crate) schema: Schema,
-    /// An error is the last item.
+    /// The rows of the query. An error is the last item.
     pub(crate) rows: mpsc::Receiver<Result<Found>>,
     pub(crate) limit: Option<i64>,
-    /// Whether it is a pull query of a table.
+    /// Whether the query is a pull query of a table.
     pub(crate) is_lookup: bool,
-    /// Whether it is a subscription, so that FETCH returns the rows that are ready.
+    /// Whether the query is a subscription, so that FETCH returns the rows that are ready.
     pub(crate) is_endless: bool,
     pub(crate) problems: Arc<Problems>,
     /// For standard SQL, PostgreSQL's type of each column.
     pub(crate) type_ids: Option<Vec<u32>>,
-    /// In which a `timestamptz` is written.
+    /// The time zone in which a `timestamptz` is written.
     pub(crate) time_zone: crate::standard::TimeZone,
     /// For standard SQL, the code of the error in `rows`.
     pub(crate) sqlstate: Arc<OnceLock<&'static str>>,
-    /// What the planner has pointed out, until the next warning.
+    /// The planner's notes, which the next warning delivers.
     pub(crate) notes: Vec<String>,
+    /// The count of `problems` at the last warning.
     reported: u64,
     server: Server,
 }

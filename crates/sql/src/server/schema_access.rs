@@ -20,7 +20,7 @@ use crate::record_formats::schema_registry::{Schemas, SchemasRef};
 /// How long a record waits while the ACLs cannot be read, because an error skips it.
 const ACL_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// An id is not checked again for each record that has it.
+/// How long the refusal of a schema id is remembered, so that the id is not checked again for each record that has it.
 const REFUSAL_VALIDITY: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
@@ -37,9 +37,12 @@ impl SchemaAccess {
         SchemasRef(Arc::new(Restricted { schemas, access, owner, topic: None, refused }))
     }
 
+    /// Reads the owner's ACLs on the runtime, with retries, and blocks this thread until that is done.
     fn permissions(&self, owner: &Owner) -> Result<Caller> {
         let (sender, receiver) = std::sync::mpsc::channel();
-        let (owners, owner, started) = (self.owners.clone(), owner.clone(), Instant::now());
+        let owners = self.owners.clone();
+        let owner = owner.clone();
+        let started = Instant::now();
         self.runtime.spawn(async move {
             loop {
                 match owners.permissions(&owner).await {
@@ -48,18 +51,22 @@ impl SchemaAccess {
                 }
             }
         });
+
         let received = off_workers(|| receiver.recv_timeout(2 * ACL_TIMEOUT));
         received.map_err(|_| Error::server("the ACLs were not read in time"))?
     }
 }
 
+/// A registry that returns only the schemas which an owner may read.
 #[derive(Clone)]
 struct Restricted {
     schemas: SchemasRef,
     access: SchemaAccess,
     owner: Owner,
-    /// The topic whose records are decoded. Without one, the ids come from a statement, which is authorized by itself.
+    /// The topic whose records are decoded. Without a topic, the ids come from a statement, which is authorized
+    /// separately.
     topic: Option<String>,
+    /// When each schema id was refused. See [`REFUSAL_VALIDITY`].
     refused: Arc<Mutex<HashMap<i32, Instant>>>,
 }
 
@@ -82,6 +89,7 @@ impl Schemas for Restricted {
         let Some(topic) = self.topic.as_ref().filter(|_| self.access.owners.has_acls()) else {
             return Ok(schema);
         };
+
         let refused = || self.refused.lock();
         refused().retain(|_, at| at.elapsed() < REFUSAL_VALIDITY);
         if !refused().contains_key(&id) && self.allows(id, topic)? {

@@ -59,7 +59,8 @@ impl Registry {
 struct Remote(RegistryClient);
 
 impl Remote {
-    /// For queries and replay, where an error would skip a record or a statement.
+    /// Returns a client that retries without end, for queries and replay, where an error would skip a record or a
+    /// statement.
     fn waiting(&self) -> RegistryClient {
         self.0.clone().retry_for(Duration::MAX)
     }
@@ -114,21 +115,27 @@ const FAILED_WAITS_MAX: usize = 100;
 const FAILURE_VALIDITY: Duration = Duration::from_secs(30);
 
 impl Local {
-    /// Waits briefly for a schema that another server may just have registered, but not again for every record that has it.
+    /// Waits briefly for a schema that another server may just have registered, but not again for every record that
+    /// has it. `is_expected` tells whether the schema is still missing and may yet arrive.
     fn wait_for(&self, id: &str, is_expected: impl Fn() -> bool) {
         if !is_expected() {
             return;
         }
+
         let mut failed = self.1.lock();
         failed.retain(|_, at| at.elapsed() < FAILURE_VALIDITY);
         if failed.len() >= FAILED_WAITS_MAX || failed.contains_key(id) {
             return;
         }
         drop(failed);
+
         let wait = || {
-            (0..TRIES)
-                .take_while(|_| is_expected())
-                .for_each(|_| std::thread::sleep(Duration::from_millis(10)))
+            for _ in 0..TRIES {
+                if !is_expected() {
+                    break;
+                }
+                std::thread::sleep(Duration::from_millis(10));
+            }
         };
         service_runtime::blocking::off_workers(wait);
         if is_expected() {

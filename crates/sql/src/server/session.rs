@@ -25,17 +25,17 @@ pub(crate) struct Session {
     pub(crate) user: Option<Owner>,
     /// Additional functions of the client's protocol.
     pub(crate) functions: Vec<Function>,
-    /// The server executes its own statements.
+    /// Whether this is the session in which the server executes its own statements at its start.
     pub(crate) is_startup: bool,
     /// The query of another user that the current statement may terminate. See [`Server::revoked_reader`].
     pub(crate) revoked_reader: Option<String>,
-    /// For standard SQL.
+    /// The session's time zone, for standard SQL.
     pub(crate) time_zone: crate::standard::TimeZone,
-    /// Those of its open transaction.
+    /// The statements of the open transaction.
     pub(crate) definitions: Vec<Definition>,
-    /// Whether that transaction may write no table.
+    /// Whether the open transaction may write no table.
     pub(crate) is_read_only: bool,
-    /// The offset after its last committed record in each table, by the table's id.
+    /// The offset after the session's last committed record in each table, by the table's id.
     pub(crate) written: BTreeMap<u64, i64>,
     /// Under REPEATABLE READ, the offsets that each topic had when the transaction first read it.
     pub(crate) snapshot: Option<Arc<base::sync::Mutex<BTreeMap<String, super::topic_scan::Ranges>>>>,
@@ -44,10 +44,10 @@ pub(crate) struct Session {
 /// A statement that changes views, tables or schemas when its transaction commits.
 #[derive(Clone, Debug)]
 pub(crate) struct Definition {
-    /// For the audit log.
+    /// The description of the statement for the audit log.
     pub(crate) summary: String,
     pub(crate) changes: Vec<crate::views::Change>,
-    /// Whether the commit waits until the view that it creates is current.
+    /// Whether the commit waits until the view that the statement creates is current.
     pub(crate) waits: bool,
     pub(crate) rows: Option<Arc<WrittenRows>>,
 }
@@ -83,6 +83,7 @@ impl Session {
         let (Statement::Set { name, .. } | Statement::Unset(name)) = statement else { return Ok(None) };
         let value = if let Statement::Set { value, .. } = statement { Some(value) } else { None };
         let warning = value.map(|value| property_validation::session(name, value)).transpose()?.flatten();
+
         self.properties
             .retain(|known, _| property_validation::bare(known) != property_validation::bare(name));
         self.properties.extend(value.map(|value| (name.clone(), value.clone())));
@@ -113,6 +114,7 @@ impl Server {
                 *value = maximum.to_string();
             }
         }
+
         engine.properties.overlay(properties);
         engine.variables.extend(session.variables.clone());
         for Function(function) in &session.functions {
@@ -129,6 +131,7 @@ impl Server {
                 "The properties of a session can have at most {PROPERTY_BYTES_MAX} bytes."
             )));
         }
+
         let mut properties = session.properties.iter().filter(|_| !session.is_startup);
         properties.try_for_each(|(name, value)| {
             let is_administrator = session.caller.allows_on_cluster(Operation::Alter);
@@ -155,7 +158,7 @@ impl Server {
         Ok(warnings)
     }
 
-    /// Executes SET or UNSET. A refused one leaves the session as it was.
+    /// Executes SET or UNSET. A refused statement leaves the session as it was.
     pub(crate) fn set_property(
         &self,
         statement: &Statement,
@@ -166,6 +169,11 @@ impl Server {
         if let Statement::Set { name, value } = statement {
             warning = warning.or_else(|| self.limit_warning(name, value));
         }
-        self.check_limits(session).inspect_err(|_| session.properties = before).map(|()| warning)
+
+        if let Err(error) = self.check_limits(session) {
+            session.properties = before;
+            return Err(error);
+        }
+        Ok(warning)
     }
 }

@@ -1,13 +1,14 @@
-//! The memory that pull queries borrow beyond their own. Each takes at most half of what is free, so later ones get some too.
+//! The memory that pull queries borrow beyond their own. Each query takes at most half of what is free, so later
+//! queries get some too.
 
 use std::sync::Arc;
 
 use base::sync::Mutex;
 
-/// The free bytes.
+/// The number of bytes that are free to borrow.
 pub(crate) struct SharedMemory(Arc<Mutex<u64>>);
 
-/// It is returned when this is dropped.
+/// Borrowed memory, which is returned when the loan is dropped.
 pub(crate) struct Loan {
     pub(crate) bytes: u64,
     free: Arc<Mutex<u64>>,

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 /// A query in standard SQL.
 pub(crate) struct StandardRequest<'a> {
     pub(crate) sql: &'a str,
-    /// PostgreSQL's type of each, or 0 if that is unknown, and its value as text.
+    /// For each parameter, its PostgreSQL type, or 0 if that is unknown, and its value as text.
     pub(crate) parameters: &'a [(u32, Option<String>)],
     /// The name of a user without a login.
     pub(crate) user: &'a str,
     pub(crate) settings: BTreeMap<String, String>,
-    /// Otherwise the results have only their columns.
+    /// Whether the query is run. If not, the results have only their columns.
     pub(crate) is_run: bool,
     /// Applied to each value of the results, with its type.
     pub(crate) convert: fn(&mut crate::Value, u32),
@@ -34,4 +34,3 @@ impl<'a> StandardRequest<'a> {
         Self { sql, is_run, settings: self.settings.clone(), convert: |_, _| (), ..*self }
     }
 }
-

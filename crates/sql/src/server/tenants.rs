@@ -23,11 +23,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a query waits for another one of its user to end.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The lookups, inserts and plans of one user that may each occupy a thread.
+/// How many lookups, inserts and plans of one user may each occupy a thread at the same time.
 const TURNS: usize = 8;
 
 type QuotaTable = BTreeMap<QuotaEntity, BTreeMap<String, f64>>;
 
+/// The cluster's quotas as last read, and the users that this server has seen.
 #[derive(Default)]
 struct Known {
     table: QuotaTable,
@@ -43,11 +44,13 @@ pub(crate) struct Tenants {
     loaded: OnceCell<()>,
 }
 
-/// The share of one request in its user's limits. The default has none.
+/// A handle to the limits of a request's user. The default has no limits.
 #[derive(Clone, Default)]
 pub(crate) struct Tenant {
     pub(crate) quotas: Arc<Quotas>,
+    /// The permits for running queries, and their number.
     slots: Option<(Arc<Semaphore>, usize)>,
+    /// The permits for evaluating expressions. See [`TURNS`].
     turns: Option<Arc<Semaphore>>,
 }
 
@@ -69,6 +72,7 @@ impl Tenant {
         service_runtime::blocking::off_workers(work)
     }
 
+    /// Waits until the user may run another query, and fails after [`SLOT_TIMEOUT`].
     pub(crate) async fn slot(&self) -> Result<QuerySlot> {
         let Some((slots, limit)) = &self.slots else { return Ok(None) };
         match tokio::time::timeout(SLOT_TIMEOUT, slots.clone().acquire_owned()).await {
@@ -91,7 +95,8 @@ impl Tenants {
         self.known.lock()
     }
 
-    /// Quotas apply to every user, as in Kafka. The number of queries is not limited for administrators.
+    /// Returns the limits of a session's user. Quotas apply to every user, as in Kafka. The number of queries is not
+    /// limited for administrators.
     pub(crate) async fn of_session(&self, session: &Session) -> Tenant {
         let Some(user) = &session.user else { return Tenant::default() };
         let tenant = self.of(user).await;
@@ -129,8 +134,11 @@ impl Tenants {
         let Known { table, has_failed, users } = &mut *self.known();
         match described.and_then(|described| described.map_err(|error| error.to_string())) {
             Ok(described) => {
-                (*table, *has_failed) = (described, false);
-                users.iter().for_each(|(name, tenant)| tenant.quotas.set(&rates(table, name)));
+                *table = described;
+                *has_failed = false;
+                for (name, tenant) in users.iter() {
+                    tenant.quotas.set(&rates(table, name));
+                }
             }
             Err(error) if !std::mem::replace(has_failed, true) => {
                 tracing::warn!(error, "cannot read the quotas, so queries keep those that are known");

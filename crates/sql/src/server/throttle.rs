@@ -23,7 +23,7 @@ const RECORD_BYTES: f64 = 10_000.0;
 /// Rates per second.
 pub(crate) type Rates = BTreeMap<QuotaType, f64>;
 
-/// The quotas of one user, and their recent use. The default has none.
+/// The quotas of one user, and their recent use. The default has no quotas.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
     is_limited: AtomicBool,
@@ -43,7 +43,7 @@ impl Quotas {
         self.buckets.lock()
     }
 
-    /// A quota that changes starts with a full bucket.
+    /// Replaces the rates. A quota that changes starts with a full bucket.
     pub(crate) fn set(&self, rates: &Rates) {
         let mut buckets = self.buckets();
         buckets.retain(|kind, (rate, _)| rates.get(kind) == Some(rate));
@@ -63,11 +63,13 @@ impl Quotas {
         rates.reduce(f64::min).map(|rate| ((rate / RECORD_BYTES) as usize).clamp(1, 1000))
     }
 
+    /// Counts `amount` against a quota. Returns the wait that is due if the quota is exceeded.
     fn charge(&self, kind: QuotaType, amount: usize) -> Option<Debt> {
         static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
         if !self.is_limited.load(Ordering::Relaxed) {
             return None;
         }
+
         let mut buckets = self.buckets();
         let (rate, usage) = buckets.get_mut(&kind)?;
         let now = MonoTime(EPOCH.elapsed().as_nanos() as u64);
@@ -76,7 +78,7 @@ impl Quotas {
         (!delay.is_zero()).then(|| Debt { kind, rate: *rate, charged_at: Instant::now(), delay })
     }
 
-    /// Returns `None` when the wait is over, or its quota has changed.
+    /// Returns how long to sleep next, or `None` when the wait is over or its quota has changed.
     fn next_wait(&self, debt: &Debt) -> Option<Duration> {
         let left = debt.delay.checked_sub(debt.charged_at.elapsed())?;
         (self.rate(debt.kind) == Some(debt.rate)).then(|| left.min(WAIT_SLICE))
@@ -111,7 +113,7 @@ impl Throttle {
         self.is_released.store(false, Ordering::Relaxed);
     }
 
-    /// Ends the waits, so that the query can stop. Its last records are still counted.
+    /// Ends the waits, so that the query can stop. The query's last records are still counted.
     pub(crate) fn release(&self) {
         self.is_released.store(true, Ordering::Relaxed);
     }
@@ -120,6 +122,7 @@ impl Throttle {
         if !self.is_attached.load(Ordering::Relaxed) {
             return;
         }
+
         let attached = self.quotas.read();
         let Some(debt) = attached.charge(kind, amount) else { return };
         let quotas = attached.clone();
@@ -129,7 +132,7 @@ impl Throttle {
         }
     }
 
-    /// Counts what a source reads. It deserializes each record `passes` times.
+    /// Counts what a source reads. The source deserializes each record `passes` times.
     pub(crate) fn reading<T: 'static>(self: &Arc<Self>, serde: SerdeRef<T>, passes: usize) -> SerdeRef<T> {
         Arc::new(Metered { serde, throttle: self.clone(), kind: QuotaType::Fetch, passes })
     }
@@ -140,6 +143,7 @@ impl Throttle {
     }
 }
 
+/// A serde that charges the bytes which pass through it to a throttle.
 struct Metered<T> {
     serde: SerdeRef<T>,
     throttle: Arc<Throttle>,

@@ -29,21 +29,23 @@ pub(crate) struct TopicScan {
 }
 
 impl TopicScan {
-    /// Continues after records that are deleted before it reads them.
+    /// Connects a scan that continues after records which are deleted before it reads them.
     pub(crate) async fn connect(server: &Server, quotas: &Arc<Quotas>) -> Result<Self> {
         Self::with_reset(server, quotas, AutoOffsetReset::Earliest).await
     }
 
-    /// Fails at such records.
+    /// Connects a scan that fails if records are deleted before it reads them.
     pub(crate) async fn connect_exact(server: &Server, quotas: &Arc<Quotas>) -> Result<Self> {
         Self::with_reset(server, quotas, AutoOffsetReset::None).await
     }
 
     async fn with_reset(server: &Server, quotas: &Arc<Quotas>, reset: AutoOffsetReset) -> Result<Self> {
         let mut options = server.0.client.consumer();
-        (options.isolation_level, options.auto_offset_reset) = (IsolationLevel::ReadCommitted, reset);
-        (options.max_poll_records, options.fetch_max_bytes) =
-            (quotas.records_per_poll().unwrap_or(2000), 8 << 20);
+        options.isolation_level = IsolationLevel::ReadCommitted;
+        options.auto_offset_reset = reset;
+        options.max_poll_records = quotas.records_per_poll().unwrap_or(2000);
+        options.fetch_max_bytes = 8 << 20;
+
         let consumer = options.build().await.map_err(unreachable)?;
         consumer.limit_decompression(server.0.properties.row_budget().bytes());
         Ok(Self { consumer, open: Ranges::new(), quotas: quotas.clone() })
@@ -57,12 +59,14 @@ impl TopicScan {
         since: i64,
     ) -> Result<Ranges> {
         let mut all = self.consumer.partitions_of(topic).await.map_err(unreachable)?;
-        all.retain(|one| partitions.contains(&one.partition.0.into()));
+        all.retain(|key| partitions.contains(&key.partition.0.into()));
         let starts = self.consumer.beginning_offsets(&all).await.map_err(unreachable)?;
         let ends = self.consumer.end_offsets(&all).await.map_err(unreachable)?;
-        let mut ranges: Ranges = all.iter().map(|one| (one.clone(), starts[one].0..ends[one].0)).collect();
+        let mut ranges: Ranges =
+            all.iter().map(|partition| (partition.clone(), starts[partition].0..ends[partition].0)).collect();
+
         if since > 0 {
-            let times: Vec<_> = all.into_iter().map(|one| (one, since)).collect();
+            let times: Vec<_> = all.into_iter().map(|partition| (partition, since)).collect();
             for (partition, found) in self.consumer.offsets_for_times(&times).await.map_err(unreachable)? {
                 ranges
                     .entry(partition)
@@ -92,23 +96,29 @@ impl TopicScan {
         if self.open.is_empty() {
             return Ok(None);
         }
+
         let has_end = self.open.values().any(|range| range.end < i64::MAX);
         let mut records = self
             .consumer
             .poll(Duration::from_millis(if has_end { 20 } else { 500 }))
             .await
             .map_err(read_failed)?;
+
+        // Stop reading the partitions that have reached their end, and drop the records beyond it.
         let mut ends = BTreeMap::new();
         for (partition, range) in self.open.iter_mut().filter(|_| has_end) {
             // The last offsets may belong to transaction markers, which no poll returns.
             range.start = self.consumer.position(partition).await.map_err(read_failed)?.0;
-            ends.extend((range.start >= range.end).then_some((partition.partition, range.end)));
+            if range.start >= range.end {
+                ends.insert(partition.partition, range.end);
+            }
         }
         if !ends.is_empty() {
             records.retain(|record| ends.get(&record.partition).is_none_or(|end| record.offset.0 < *end));
             self.open.retain(|_, range| !range.is_empty());
             self.add(Ranges::new())?;
         }
+
         pace_fetch(&self.quotas, &records).await;
         Ok(Some(records))
     }
@@ -121,6 +131,7 @@ impl TopicScan {
                 Some(records) if records.is_empty() => {}
                 other => return Ok(other),
             }
+
             if before.replace(self.open.clone()).as_ref() != Some(&self.open) {
                 progress_at = Instant::now();
             }

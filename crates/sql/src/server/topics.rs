@@ -75,12 +75,14 @@ pub(crate) async fn ensure(
                 )));
             }
         }
+
         let replicas = found.partitions.first().map_or(0, |partition| partition.replicas.len());
         if let Some(wanted) = source.replicas.filter(|wanted| i64::from(*wanted) > replicas as i64) {
             return Err(Error::statement(format!(
                 "A Kafka topic with the name '{topic}' already exists, with {replicas} replicas instead of {wanted}."
             )));
         }
+
         return match source.partitions {
             Some(wanted) if wanted != count && names_partitions && !source.is_filled_by_query => {
                 Err(Error::statement(format!(
@@ -90,6 +92,7 @@ pub(crate) async fn ensure(
             _ => Ok(count),
         };
     }
+
     let count = match source.partitions {
         Some(count) => count,
         None if source.is_filled_by_query => 1,
@@ -100,15 +103,17 @@ pub(crate) async fn ensure(
             )));
         }
     };
+
     let mut new = NewTopic::new(topic).partitions(count);
     new.replication_factor = source.replicas;
     let mut configs = BTreeMap::new();
-    configs.extend(
-        retention
-            .filter(|ms| !(0..=DEFAULT_RETENTION_MS).contains(ms))
-            .filter(|_| source.kind == Kind::Stream || source.windowing.is_some())
-            .map(|ms| ("retention.ms", ms.to_string())),
-    );
+    let expires_by_time = source.kind == Kind::Stream || source.windowing.is_some();
+    if let Some(ms) = retention
+        && expires_by_time
+        && !(0..=DEFAULT_RETENTION_MS).contains(&ms)
+    {
+        configs.insert("retention.ms", ms.to_string());
+    }
     if source.kind == Kind::Table {
         // Expired windows are deleted by retention; other tables are only compacted.
         let policy = if matches!(source.windowing, Some(Windowing::Session | Windowing::Time { .. })) {
@@ -119,9 +124,11 @@ pub(crate) async fn ensure(
         configs.insert("cleanup.policy", policy.to_owned());
     }
     configs.extend(source.topic_configs.clone());
+
     let new = configs.into_iter().fold(new, |new, (name, value)| new.config(name, value));
-    for made in admin.create_topics(&[new], false).await.map_err(unreachable)? {
-        made.map_err(|error| Error::statement(format!("Failed to create the topic '{topic}': {error}")))?;
+    for created in admin.create_topics(&[new], false).await.map_err(unreachable)? {
+        created
+            .map_err(|error| Error::statement(format!("Failed to create the topic '{topic}': {error}")))?;
     }
     Ok(count)
 }

@@ -38,7 +38,8 @@ fn names_topic(name: &str, topic: &str) -> bool {
     topic == name || (topic.eq_ignore_ascii_case(name) && topic.to_uppercase() == name)
 }
 
-/// The existing sources that a statement reads, writes, describes or takes for its own. DROP is the remedy for an ambiguous one.
+/// Returns the existing sources that a statement reads, writes, describes or keeps with IF NOT EXISTS. DROP is left
+/// out, because it is the remedy for an ambiguous source.
 pub(crate) fn named_sources(statement: &Statement) -> Vec<&str> {
     match statement {
         Statement::Create(create) => {
@@ -58,7 +59,8 @@ pub(crate) fn named_sources(statement: &Statement) -> Vec<&str> {
     }
 }
 
-/// The sources of these names that the caller sees and another user has named differently from their topics, with that user.
+/// Returns those sources among `names` that the caller sees and that another user has named differently from their
+/// topics, each with its owner.
 fn foreign_sources(names: &[&str], engine: &Engine, session: &Session) -> Vec<(Arc<Source>, Owner)> {
     let foreign = |name: &&str| {
         let (source, owner) = (engine.catalog.sources.get(*name)?, engine.source_owners.get(*name)?);
@@ -74,7 +76,8 @@ impl Server {
         if let Some((_, topics)) = recent.as_ref().filter(|(at, _)| at.elapsed() < TOPIC_LIST_AGE_MAX) {
             return Ok(topics.clone());
         }
-        let (at, topics) = (Instant::now(), self.0.admin.list_topics(false).await.map_err(unreachable)?);
+        let at = Instant::now();
+        let topics = self.0.admin.list_topics(false).await.map_err(unreachable)?;
         Ok(recent.insert((at, topics.into())).1.clone())
     }
 
@@ -87,6 +90,7 @@ impl Server {
         self.check_sources(self.read(|state| foreign_sources(names, &state.engine, session)), session).await
     }
 
+    /// Applies the check of [`Self::check_not_shadowing`] to sources of other users.
     pub(crate) async fn check_sources(
         &self,
         foreign: Vec<(Arc<Source>, Owner)>,
@@ -112,7 +116,8 @@ impl Server {
         Ok(())
     }
 
-    /// Adds a stream for each name that is no source that the caller may see, but such a topic.
+    /// Adds a stream for each name that matches no source which the caller may see, but matches a topic which the
+    /// caller may see.
     pub(crate) async fn declare_topics(
         &self,
         mut names: Vec<&str>,
@@ -125,13 +130,16 @@ impl Server {
         if self.0.owners.has_acls() {
             self.check_sources(foreign_sources(&names, engine, session), session).await?;
         }
+
         names.retain(|name| visible(name).is_none());
         if names.is_empty() {
             return Ok(());
         }
+
         let mut topics = self.0.admin.list_topics(false).await.map_err(unreachable)?;
         topics.retain(|topic| caller.sees_topic(topic) && topic.as_ref() != self.0.options.command_topic());
         self.restrict_schemas(engine, session);
+
         names.sort_unstable();
         names.dedup();
         for name in names {
@@ -149,6 +157,7 @@ impl Server {
                     .into());
                 }
             };
+
             caller.topic(Operation::Read, topic)?;
             let sample = self.sample(topic, session).await?;
             let source = declare(name, topic, &sample, engine)?;
@@ -163,12 +172,14 @@ impl Server {
         engine.catalog.schemas = self.read(|state| state.restricted(schemas, session.user.as_ref()));
     }
 
+    /// Returns the oldest and the newest records of a topic, in the order of partitions and offsets.
     pub(crate) async fn sample(&self, topic: &str, session: &Session) -> Result<Vec<ConsumerRecord>> {
         let tenant = self.0.tenants.of_session(session).await;
         let _slot = tenant.slot().await?;
         let mut scan = TopicScan::connect(self, &tenant.quotas).await?;
         let mut all = scan.ranges(topic, &(0..=i64::MAX), 0).await?;
         all.retain(|_, range| !range.is_empty());
+
         let count = (SAMPLE_RECORDS / all.len().max(1) as i64).max(10);
         let oldest: Ranges = all
             .iter()
@@ -182,8 +193,9 @@ impl Server {
             .into_iter()
             .map(|(partition, range)| (partition, (range.start + count).max(range.end - count)..range.end))
             .collect();
+
         let (mut sample, mut bytes) = (Vec::new(), 0);
-        // Both ends can consist of aborted records and tombstones.
+        // Both ends can consist of aborted records and tombstones. Only then are the offsets between them read.
         for (ranges, limit) in [(oldest, SAMPLE_BYTES), (newest, 2 * SAMPLE_BYTES), (others, 1)] {
             scan.add(ranges)?;
             while bytes < limit
@@ -194,13 +206,15 @@ impl Server {
                 sample.extend(records);
             }
         }
+
         // The order of the columns must not depend on which partition responded first.
         sample.sort_by_key(|record| (record.partition, record.offset));
         Ok(sample)
     }
 }
 
-/// Returns the Protobuf message of the values. The first one of their file may be another.
+/// Returns the name of the Protobuf message that the sampled values have, which need not be the first message of their
+/// file.
 fn sampled_message(topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> Result<Option<String>> {
     let readers = Readers::new(&engine.catalog.schemas);
     let look_up = |id| engine.catalog.schemas.0.schema(readers.number(id).ok()?).ok();
@@ -223,6 +237,8 @@ fn sampled_message(topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> R
     Ok(names.pop())
 }
 
+/// Returns a stream over a topic, with the formats and columns that a sample of its records and its registered schemas
+/// show.
 pub(crate) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> Result<Source> {
     let keys: Vec<&Bytes> = sample.iter().filter_map(|record| record.key.as_ref()).collect();
     let values: Vec<&Bytes> = sample.iter().filter_map(|record| record.value.as_ref()).collect();
@@ -241,11 +257,13 @@ pub(crate) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine
             registry::Schema::Json(..) => has_prefix.then_some(Format::JsonSr),
         }
     };
+
     let plain = |name: &str, data: &[&Bytes]| {
         let is_text =
             data.iter().all(|bytes| std::str::from_utf8(bytes).is_ok_and(|text| !text.contains('\0')));
         Field { name: name.to_owned(), kind: if is_text { SqlType::String } else { SqlType::Bytes } }
     };
+
     let json_column_inference::Inferred { columns: mut inferred, time_texts } =
         json_column_inference::infer(&values);
     inferred.retain(|field| !is_pseudo(&field.name));
@@ -259,6 +277,7 @@ pub(crate) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine
         None if inferred.is_empty() => (Format::Kafka, vec![plain("ROWVAL", &values)]),
         None => (Format::Json, inferred),
     };
+
     let mut key_name = "ROWKEY".to_owned();
     while columns.iter().any(|column| column.name == key_name) {
         key_name.push('_');
@@ -268,16 +287,16 @@ pub(crate) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine
         Some(format) => (format, None),
         None => (Format::Kafka, Some(plain(&key_name, &keys))),
     };
+
     let element =
         |Field { name, kind }, constraint| Element { name, kind, constraint, at: Default::default() };
     let settings =
         [("KAFKA_TOPIC", topic), ("KEY_FORMAT", key_format.name()), ("VALUE_FORMAT", value_format.name())];
-    let message = (value_format == Format::Protobuf)
-        .then(|| sampled_message(topic, sample, engine))
-        .transpose()?
-        .flatten();
+    let message =
+        if value_format == Format::Protobuf { sampled_message(topic, sample, engine)? } else { None };
     let settings =
         settings.into_iter().chain(message.as_deref().map(|name| ("VALUE_SCHEMA_FULL_NAME", name)));
+
     let create = Create {
         kind: Kind::Stream,
         name: name.to_owned(),

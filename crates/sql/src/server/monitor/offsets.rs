@@ -15,9 +15,9 @@ type Committed = BTreeMap<TopicPartition, CommittedOffset>;
 
 #[derive(Default)]
 pub(crate) struct Offsets {
-    /// By group.
+    /// The committed offsets, by group.
     committed: BTreeMap<String, Committed>,
-    /// By topic, for its partitions that have a leader. They end at the last stable offset.
+    /// The offset ranges of the partitions that have a leader, by topic. Each range ends at the last stable offset.
     ranges: BTreeMap<Arc<str>, Vec<(TopicPartition, Range<i64>)>>,
     missing: BTreeSet<Arc<str>>,
 }
@@ -31,7 +31,7 @@ impl Offsets {
         self.missing.contains(topic)
     }
 
-    /// Returns the offsets of its inputs that were deleted before it committed them.
+    /// Returns how many offsets of its inputs were deleted before a query or a view committed them.
     pub(crate) fn deleted_unread(&self, watched: &Watched) -> u64 {
         let Some(committed) = self.committed.get(&watched.group) else { return 0 };
         let deleted = |(partition, range): &(TopicPartition, Range<i64>)| {
@@ -41,7 +41,7 @@ impl Offsets {
         inputs.flatten().filter_map(deleted).fold(0, u64::saturating_add)
     }
 
-    /// Returns the offsets of its inputs that it has yet to commit.
+    /// Returns how many offsets of its inputs a query or a view has yet to commit.
     pub(crate) fn lag(&self, watched: &Watched) -> i64 {
         let committed = self.committed.get(&watched.group);
         let lag = |(partition, range): &(TopicPartition, Range<i64>)| {
@@ -53,7 +53,7 @@ impl Offsets {
     }
 }
 
-/// Keeps its connections between rounds.
+/// Fetches the offsets, and keeps its connections between rounds.
 #[derive(Default)]
 pub(super) struct Reader {
     consumer: Option<Consumer>,
@@ -66,8 +66,9 @@ impl Reader {
             self.consumer = None;
             return Ok(offsets);
         }
+
         let admin = &server.0.admin;
-        let groups = Vec::from_iter(watched.iter().map(|one| one.group.as_str()));
+        let groups = Vec::from_iter(watched.iter().map(|watched| watched.group.as_str()));
         for (group, committed) in admin.list_consumer_group_offsets(&groups).await {
             match committed {
                 Ok(committed) => drop(offsets.committed.insert(group, committed.into_iter().collect())),
@@ -75,7 +76,9 @@ impl Reader {
                 Err(error) => return Err(unreachable(error)),
             }
         }
-        let inputs = watched.iter().flat_map(|one| &one.part.reads).map(|topic| Arc::from(topic.as_str()));
+
+        let inputs =
+            watched.iter().flat_map(|watched| &watched.part.reads).map(|topic| Arc::from(topic.as_str()));
         let topics: Vec<Arc<str>> = BTreeSet::from_iter(inputs).into_iter().collect();
         let mut partitions = Vec::new();
         let described = if topics.is_empty() {
@@ -93,10 +96,11 @@ impl Reader {
                 Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                     offsets.missing.insert(name.clone());
                 }
-                // Its reader gets the same error, and reports it.
+                // The query or view that reads the topic gets the same error, and reports it.
                 Err(_) => {}
             }
         }
+
         let consumer = self.consumer(server).await?;
         let starts = consumer.beginning_offsets(&partitions).await.map_err(unreachable)?;
         for (partition, end) in consumer.end_offsets(&partitions).await.map_err(unreachable)? {

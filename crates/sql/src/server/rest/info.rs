@@ -39,9 +39,10 @@ fn health_of_views(server: &Server, caller: &Caller) -> serde_json::Value {
     let problems = checked
         .findings
         .iter()
-        .filter(|one| one.subject.kind == reports::findings::Kind::View && one.is_problem());
+        .filter(|finding| finding.subject.kind == reports::findings::Kind::View && finding.is_problem());
     let mut failed = Vec::from_iter(problems.map(|finding| &finding.subject.name));
     let is_healthy = failed.is_empty();
+
     let mut all = serde_json::Map::new();
     if caller.allows_on_cluster(Operation::Describe) {
         for view in server.watched_views() {
@@ -59,10 +60,13 @@ fn health_of_views(server: &Server, caller: &Caller) -> serde_json::Value {
 /// are listed, but do not affect health.
 pub(super) async fn health(State(server): State<Server>, caller: Caller) -> Response {
     let reached = server.0.admin.describe_cluster().await.is_ok();
-    let aside = server.read(|state| {
-        let one = |one: &super::super::command_replay::SetAside| json!({"offset": one.offset, "statement": one.sql, "reason": one.why});
-        state.set_aside.iter().filter(|_| caller.allows_on_cluster(Operation::Describe)).map(one).collect::<Vec<_>>()
+    let skipped_statements = server.read(|state| {
+        let visible = state.set_aside.iter().filter(|_| caller.allows_on_cluster(Operation::Describe));
+        visible
+            .map(|skipped| json!({"offset": skipped.offset, "statement": skipped.sql, "reason": skipped.why}))
+            .collect::<Vec<_>>()
     });
+
     let mut queries = server.read(|state| {
         Vec::from_iter(
             state.engine.queries.values().map(|query| (query.id.clone(), query.planned.problems.count())),
@@ -70,17 +74,20 @@ pub(super) async fn health(State(server): State<Server>, caller: Caller) -> Resp
     });
     let has_failed = |id: &str| server.0.queries.health(id).state == "ERROR";
     let are_running = !queries.iter().any(|(id, _)| has_failed(id));
+
+    // Every caller learns whether the server is healthy, but only one who may describe the cluster sees the queries.
     queries.retain(|_| caller.allows_on_cluster(Operation::Describe));
     let failed: Vec<_> = queries.iter().map(|(id, _)| id).filter(|id| has_failed(id)).collect();
     let skipped: std::collections::BTreeMap<_, _> =
         queries.iter().filter(|(_, count)| *count > 0).cloned().collect();
+
     let views = health_of_views(&server, &caller);
     json(&json!({
         "isHealthy": reached && are_running && views["isHealthy"] == true,
         "details": {
             "metastore": {"isHealthy": true},
             "kafka": {"isHealthy": reached},
-            "commandRunner": {"isHealthy": true, "statementsSetAside": aside},
+            "commandRunner": {"isHealthy": true, "statementsSetAside": skipped_statements},
             "queries": {"isHealthy": are_running, "failed": failed, "recordsSetAside": skipped},
             "views": views,
         },

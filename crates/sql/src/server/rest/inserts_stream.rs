@@ -33,9 +33,9 @@ const UNANSWERED_MAX: usize = 1024;
 struct Lines {
     body: Body,
     rest: BytesMut,
-    /// The memory of `rest`.
+    /// Accounts for the memory of `rest`.
     upload: Upload,
-    /// This much of `rest` has no line break.
+    /// How many bytes at the start of `rest` are known to have no line break.
     searched: usize,
     is_over: bool,
 }
@@ -44,7 +44,7 @@ struct Lines {
 const LINE_MAX: usize = 16 * 1024 * 1024;
 
 impl Lines {
-    /// A line that is too long is the last one.
+    /// Returns the next line that is not blank. A line that is too long gives an error and ends the body.
     async fn next(&mut self) -> Option<Result<Bytes>> {
         loop {
             if let Some(end) = self.rest[self.searched..].iter().position(|byte| *byte == b'\n') {
@@ -55,9 +55,12 @@ impl Lines {
                 }
                 return Some(Ok(line.freeze()));
             }
+
             if self.is_over || self.rest.len() > LINE_MAX {
                 let last = std::mem::take(&mut self.rest);
-                (self.is_over, self.searched, self.upload) = (true, 0, Upload::default());
+                self.is_over = true;
+                self.searched = 0;
+                self.upload = Upload::default();
                 if last.len() > LINE_MAX {
                     return Some(Err(Error::statement(format!(
                         "A line can have at most {LINE_MAX} bytes. The rest of the request is not read."
@@ -65,6 +68,7 @@ impl Lines {
                 }
                 return (!last.iter().all(u8::is_ascii_whitespace)).then(|| Ok(last.freeze()));
             }
+
             self.searched = self.rest.len();
             match self.upload.next(&mut self.body, self.rest.len()).await {
                 Ok(Some(data)) => self.rest.extend_from_slice(&data),
@@ -90,6 +94,7 @@ pub(super) async fn insert(
     struct Target {
         target: String,
     }
+
     let mut lines = Lines { body, ..Lines::default() };
     let first = lines
         .next()
@@ -98,6 +103,7 @@ pub(super) async fn insert(
         .map_err(|error| Failure::generic(413, error.message))?
         .unwrap_or_default();
     let Target { target } = read(&first)?;
+
     let name = identifier(&target);
     server.authorize_source(&session, http_server::Operation::Write, &name)?;
     let known = server.read(|state| insert_values::target(&state.engine.catalog, &name).cloned());
@@ -106,10 +112,12 @@ pub(super) async fn insert(
     server.check_not_shadowing(&[&name], &session).await.map_err(refused)?;
     let authorized = server.authorize_write(&session.caller, &source.topic);
     authorized.map_err(|rejection| Failure::rejected(rejection, &target, Vec::new()))?;
+
     let tenant = server.0.tenants.of_session(&session).await;
     let change = format!("INSERT INTO {:?} VALUES; topics {:?}", source.name, source.topic);
     session.caller.record_change(&change, axum::http::StatusCode::OK);
     super::super::schema_registry::register(&server.0.registry, &source, true).await.map_err(refused)?;
+
     let is_array = super::queries::accepted(&headers).contains(JSON);
     let (sender, response) = streamed(if is_array { JSON } else { super::queries::DELIMITED });
     let (sent, unanswered) = mpsc::channel(UNANSWERED_MAX);
@@ -128,7 +136,7 @@ async fn send_rows(
 ) {
     let framing = server.key_framing(&target).await;
     while let Some(line) = lines.next().await {
-        let Ok(place) = sent.reserve().await else { return };
+        let Ok(permit) = sent.reserve().await else { return };
         let sending = async {
             let record = record(&server, &target, &line?)?;
             let record = framing.apply(record)?;
@@ -143,15 +151,16 @@ async fn send_rows(
         if let Err(error) = &mut outcome {
             crate::error::shorten(&mut error.message);
         }
-        place.send(outcome);
+        permit.send(outcome);
     }
 }
 
+/// Writes an acknowledgement for each row, in order, once its delivery has succeeded or failed.
 async fn answer_rows(mut sent: mpsc::Receiver<Sent>, sender: mpsc::Sender<Bytes>, is_array: bool) {
     let mut number = 0_u64;
     while let Some(row) = sent.recv().await {
-        let safe = async { row?.await.map_err(unreachable) };
-        let answer = match safe.await {
+        let delivered = async { row?.await.map_err(unreachable) };
+        let answer = match delivered.await {
             Ok(_) => json!({"status": "ok", "seq": number}),
             Err(Error { message, .. }) => {
                 json!({"status": "error", "seq": number, "error_code": 40000, "message": message})

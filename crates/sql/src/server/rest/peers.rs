@@ -9,6 +9,7 @@ use super::super::Server;
 use crate::storage::table_shards::Miss;
 use crate::storage::table_shards::membership::{PageParameters, SECRET_HEADER, encode_page};
 
+/// Responds only to a request that has the secret of a server, and adds this server's secret to the response.
 fn respond<R: IntoResponse>(server: &Server, headers: &HeaderMap, response: impl FnOnce() -> R) -> Response {
     match headers.get(SECRET_HEADER).and_then(|secret| server.0.tables.peers.admit(secret.as_bytes())) {
         Some(secret) => ([(SECRET_HEADER, secret)], response()).into_response(),

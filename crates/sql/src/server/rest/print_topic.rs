@@ -48,8 +48,9 @@ impl Decoder {
     }
 }
 
-/// Decodes by the first that fits: a registered schema, text, the columns of a source on the topic, an integer, Base64.
-fn shown(
+/// Formats a key or a value by the first that fits: a registered schema, text, the columns of a source on the topic,
+/// an integer, Base64.
+fn format_data(
     data: Option<&Bytes>,
     header: Option<&[u8]>,
     schemas: &Decoder,
@@ -69,6 +70,7 @@ fn shown(
             .or_else(|_| data[..].try_into().map(|bytes| i32::from_be_bytes(bytes).into()))
             .ok()
     };
+
     schemas
         .to_json(data, header)
         .or_else(text)
@@ -80,8 +82,9 @@ fn shown(
 fn line(record: &ConsumerRecord, schemas: &Decoder, source: Option<&Source>) -> String {
     let time = display(&Value::Timestamp(record.timestamp));
     let columns = |values: &[Value]| values.iter().map(display).collect::<Vec<_>>().join(",");
+
     let header = Part::Key.consumed_header(&record.headers);
-    let key = shown(record.key.as_ref(), header.as_deref(), schemas, |bytes| {
+    let key = format_data(record.key.as_ref(), header.as_deref(), schemas, |bytes| {
         let key = key_serde(source?, None)
             .ok()?
             .deserialize_with_schema_id("", bytes, header.as_deref())
@@ -90,12 +93,14 @@ fn line(record: &ConsumerRecord, schemas: &Decoder, source: Option<&Source>) -> 
         let text = columns(&key.columns);
         Some(key.window.map(|window| format!("[{text}@{}/{}]", window.start, window.end)).unwrap_or(text))
     });
+
     let header = Part::Value.consumed_header(&record.headers);
-    let value = shown(record.value.as_ref(), header.as_deref(), schemas, |bytes| {
+    let value = format_data(record.value.as_ref(), header.as_deref(), schemas, |bytes| {
         let codec = source?.codec(false).ok()?;
         let bytes = prefixed(&*codec, bytes, header.as_deref()).ok()?;
         Some(columns(&codec.read(&bytes).ok()?))
     });
+
     format!("rowtime: {time}Z, key: {key}, value: {value}, partition: {}\n", record.partition.0)
 }
 
@@ -104,6 +109,7 @@ pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, ses
     let Statement::Print { topic, from_beginning, interval, limit } = statement else {
         return Err(Failure::generic(400, "expected a PRINT statement"));
     };
+
     let refused = |error: Error| Failure::statement(&error, sql, Vec::new());
     if topics::describe(&server.0.admin, topic).await.map_err(refused)?.is_none() {
         let all = server.0.admin.list_topics(false).await.unwrap_or_default();
@@ -113,6 +119,7 @@ pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, ses
         );
         return Err(refused(Error::statement(format!("Could not find topic '{topic}'.{near}"))));
     }
+
     let tenant = server.0.tenants.of_session(session).await;
     let slot = tenant.slot().await.map_err(refused)?;
     let mut options = server.0.client.consumer();
@@ -130,13 +137,14 @@ pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, ses
         Ok(consumer)
     };
     let mut consumer = open().await.map_err(|error| refused(unreachable(error)))?;
+
     let (sender, response) = streamed("text/plain; charset=utf-8");
-    let (every, mut left) = ((*interval).max(1), limit.unwrap_or(i64::MAX));
+    let every = (*interval).max(1);
+    let mut left = limit.unwrap_or(i64::MAX);
     let catalog = server.read(|state| state.engine.catalog.clone());
-    let (schemas, source) = (
-        Decoder::new(&catalog.schemas, topic, caller),
-        catalog.sources.into_values().find(|source| source.topic == *topic),
-    );
+    let schemas = Decoder::new(&catalog.schemas, topic, caller);
+    let source = catalog.sources.into_values().find(|source| source.topic == *topic);
+
     tokio::spawn(async move {
         let (mut number, _slot) = (0_i64, slot);
         while left > 0 && !sender.is_closed() {

@@ -24,11 +24,11 @@ use crate::record_formats::json::write_value;
 use crate::syntax::standard;
 use crate::syntax::statement::Statement;
 
-/// The values as an array. Numbers keep all their digits.
+/// Returns the values of a row as a JSON array. Numbers keep all their digits.
 pub(super) fn row(schema: &Schema, found: &Found) -> String {
     let mut text = "[".to_owned();
-    for (place, (column, value)) in schema.0.iter().zip(&found.values).enumerate() {
-        if place > 0 {
+    for (index, (column, value)) in schema.0.iter().zip(&found.values).enumerate() {
+        if index > 0 {
             text.push(',');
         }
         write_value(&mut text, value, &column.kind, true);
@@ -37,7 +37,7 @@ pub(super) fn row(schema: &Schema, found: &Found) -> String {
 }
 
 /// The only statement of a request, which must be a query or PRINT.
-pub(super) fn only(server: &Server, sql: &str, session: &Session) -> Result<Statement, Failure> {
+pub(super) fn single_query(server: &Server, sql: &str, session: &Session) -> Result<Statement, Failure> {
     let refused = |error: Error| Failure::statement(&error, sql, Vec::new());
     let mut statements = server.engine(session).prepare(sql).map_err(refused)?;
     match (statements.pop(), statements.is_empty()) {
@@ -69,7 +69,7 @@ pub(super) async fn begin(
 }
 
 /// How often a running query reports skipped records.
-pub(super) const WARN_EVERY: Duration = Duration::from_secs(5);
+pub(super) const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The size from which lines are sent without waiting for the rest of their batch.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -89,7 +89,7 @@ async fn write(
     warns: bool,
 ) {
     let (mut batch, mut rows, mut has_failed) = (Vec::new(), 0, false);
-    let mut warn_at = Instant::now() + WARN_EVERY;
+    let mut warn_at = Instant::now() + WARNING_INTERVAL;
     loop {
         let is_over = tokio::select! {
             count = results.rows.recv_many(&mut batch, 500) => count == 0,
@@ -98,6 +98,7 @@ async fn write(
         };
         has_failed = batch.last().is_some_and(Result::is_err);
         rows += batch.len() as i64;
+
         let mut chunk = String::new();
         for result in batch.drain(..) {
             let text = match result {
@@ -110,11 +111,15 @@ async fn write(
                 send(&sender, std::mem::take(&mut chunk)).await;
             }
         }
+
         if is_over || Instant::now() >= warn_at {
-            warn_at = Instant::now() + WARN_EVERY;
-            chunk.extend(
-                results.warning().filter(|_| warns).map(|warning| line(Err(json!({ "warning": warning })))),
-            );
+            warn_at = Instant::now() + WARNING_INTERVAL;
+            // Taking the warning logs it, so it is taken even for a client that does not get it.
+            if let Some(warning) = results.warning()
+                && warns
+            {
+                chunk += &line(Err(json!({ "warning": warning })));
+            }
         }
         if !chunk.is_empty() {
             send(&sender, chunk).await;
@@ -123,6 +128,7 @@ async fn write(
             break;
         }
     }
+
     let message = if results.limit == Some(rows) { "Limit Reached" } else { "Query Completed" };
     let _ = sender.send(end((!has_failed && !results.is_lookup).then_some(message)).into()).await;
 }
@@ -131,7 +137,7 @@ pub(super) async fn query(State(server): State<Server>, session: Session, bytes:
     let request: Request = read(&bytes)?;
     let sql = request.ksql.clone();
     let session = request.session(session);
-    let statement = only(&server, &sql, &session)?;
+    let statement = single_query(&server, &sql, &session)?;
     if let Statement::Print { .. } = &statement {
         return super::print_topic::print(&server, &statement, &sql, &session).await;
     }
@@ -147,6 +153,7 @@ async fn objects(results: Results, content_type: &str) -> Response {
     // Clients read a running query line by line, so each row ends its line. A lookup has no final message to follow a last comma.
     let (before, after) = if results.is_lookup { (",\n", "") } else { ("", ",\n") };
     let _ = sender.send(format!("[{header}{after}").into()).await;
+
     let line = move |result: Result<(String, bool), Json>| match result {
         Ok((columns, true)) => {
             format!("{before}{{\"row\":{{\"columns\":{columns},\"tombstone\":true}}}}{after}")
@@ -169,7 +176,7 @@ struct StreamRequest {
     properties: Map<String, Json>,
     #[serde(default)]
     session_variables: Map<String, Json>,
-    /// `any` lets standard SQL run a query that ksqlDB's dialect cannot parse or plan. ksqlDB ignores it.
+    /// `any` lets standard SQL run a query that ksqlDB's dialect cannot parse or plan. ksqlDB ignores this field.
     dialect: Option<String>,
 }
 
@@ -188,14 +195,15 @@ pub(super) async fn query_stream(
     let StreamRequest { sql, properties, session_variables, dialect } = read(&bytes)?;
     let session = Session { properties: texts(properties), variables: texts(session_variables), ..session };
     let is_any_dialect = dialect.as_deref() == Some("any");
-    let statement = match only(&server, &sql, &session) {
+    let statement = match single_query(&server, &sql, &session) {
         Err(refusal) if is_any_dialect && standard::is_query(&sql) => {
             let both = |error: Error| refusal.with_line(format!("In standard SQL: {}", error.message));
             return in_standard_sql(&server, &sql, &session, both).await;
         }
         statement => statement?,
     };
-    // ksqlDB's dialect would take the topic of such a table for a stream of all its changes.
+
+    // ksqlDB's dialect would take the topic of a standard SQL table for a stream of all its changes.
     if let Statement::Select(query) = &statement
         && is_any_dialect
         && query.emit.is_none()
@@ -206,6 +214,7 @@ pub(super) async fn query_stream(
         })
         .await;
     }
+
     let accepts = accepted(&headers);
     let is_array = accepts.contains(JSON);
     if let (Statement::Print { .. }, false) = (&statement, is_array) {
@@ -268,7 +277,7 @@ pub(super) async fn commit_one(
     Ok((tag, notes))
 }
 
-/// The same, with one row that has the command tag.
+/// Like [`commit_one`], but returns the command tag as a result of one row.
 async fn define(server: &Server, sql: &str, session: &mut Session) -> Result<Results, Rejection> {
     let (tag, notes) = commit_one(server, sql, session).await?;
     let (sender, rows) = mpsc::channel(1);
@@ -292,6 +301,7 @@ async fn arrays(results: Results, is_array: bool, warns: bool) -> Response {
     let (before, between) = if is_array { ("[", ",\n") } else { ("", "") };
     let after = if is_array { "" } else { "\n" };
     let _ = sender.send(format!("{before}{header}{after}").into()).await;
+
     let line = move |result: Result<(String, bool), Json>| {
         let value = result.map_or_else(|error| error.to_string(), |(columns, _)| columns);
         format!("{between}{value}{after}")

@@ -54,13 +54,14 @@ impl Failure {
             Rejection::Invalid(error) | Rejection::Coded(_, error) => Self::statement(&error, sql, before),
             Rejection::Denied(denied) => {
                 let mut failure = Self::from(denied);
-                (failure.body["statementText"], failure.body["entities"]) = (sql.into(), before.into());
+                failure.body["statementText"] = sql.into();
+                failure.body["entities"] = before.into();
                 failure
             }
         }
     }
 
-    /// Appends a line to its message.
+    /// Appends a line to the error message.
     pub(super) fn with_line(mut self, line: String) -> Self {
         self.body["message"] =
             format!("{}\n{line}", self.body["message"].as_str().unwrap_or_default().trim_end()).into();

@@ -21,7 +21,7 @@ pub(super) struct Request {
     pub(super) streams_properties: Map<String, Json>,
     #[serde(default)]
     pub(super) session_variables: Map<String, Json>,
-    /// `any` lets EXPLAIN name a view, and INSERT and DROP a table of standard SQL. ksqlDB ignores it.
+    /// `any` lets EXPLAIN name a view, and INSERT and DROP a table of standard SQL. ksqlDB ignores this field.
     dialect: Option<String>,
 }
 
@@ -60,6 +60,7 @@ pub(super) async fn execute(State(server): State<Server>, session: Session, byte
     let sql = request.ksql.clone();
     let is_any_dialect = request.dialect.as_deref() == Some("any");
     let mut session = request.session(session);
+
     if is_any_dialect && targets_standard_table(&server, &sql, &session) {
         let done = Box::pin(super::queries::commit_one(&server, &sql, &mut session)).await;
         let (tag, notes) = done.map_err(|rejection| Failure::rejected(rejection, &sql, Vec::new()))?;
@@ -68,17 +69,15 @@ pub(super) async fn execute(State(server): State<Server>, session: Session, byte
         status["warnings"] = notes.iter().map(|message| json!({ "message": message })).collect();
         return Ok(json(&json!([status])));
     }
+
     match server.execute(&sql, &mut session).await {
         Ok(answers) => Ok(json(&Json::Array(answers))),
         Err(_)
             if is_any_dialect
                 && let Some(explained) = Box::pin(views::explain(&server, &sql, &session)).await =>
         {
-            Ok(json(&json!([explained.map_err(|rejection| Failure::rejected(
-                rejection,
-                &sql,
-                Vec::new()
-            ))?])))
+            let explained = explained.map_err(|rejection| Failure::rejected(rejection, &sql, Vec::new()))?;
+            Ok(json(&json!([explained])))
         }
         Err(Refused { error, statement, before }) => Err(Failure::rejected(error, &statement, before)),
     }
@@ -91,6 +90,7 @@ pub(super) async fn terminate(State(server): State<Server>, mut session: Session
     struct Terminate {
         delete_topic_list: Vec<String>,
     }
+
     session.caller.cluster(Operation::Alter)?;
     let Terminate { delete_topic_list } = if bytes.is_empty() { Terminate::default() } else { read(&bytes)? };
     let patterns: Vec<formats::regex::Regex> = delete_topic_list
@@ -98,9 +98,11 @@ pub(super) async fn terminate(State(server): State<Server>, mut session: Session
         .map(|pattern| formats::regex::Regex::new(&format!("^(?:{pattern})$")))
         .collect::<Result<_, _>>()
         .map_err(|error| Failure::generic(400, format!("invalid pattern in deleteTopicList: {error}")))?;
+
     let sources: Vec<_> = server.read(|state| state.engine.catalog.sources.values().cloned().collect());
     let mut left = sources;
-    // Drop dependent sources before the sources that they read.
+    // A source cannot be dropped before the sources that read it, so each pass retries the refused ones, until a pass
+    // drops none.
     while !left.is_empty() {
         let before = left.len();
         let mut refused = None;

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::super::Server;
 use super::super::session::Session;
-use super::queries::{WARN_EVERY, begin, only, row};
+use super::queries::{WARNING_INTERVAL, begin, row, single_query};
 use super::responses::{Answer, Failure, read};
 use super::statements::Request;
 use crate::error::Error;
@@ -30,7 +30,9 @@ pub(super) async fn query(
     upgrade: WebSocketUpgrade,
 ) -> Answer {
     let request: Request = read(&parameters.request.into())?;
-    let (sql, session) = (request.ksql.clone(), request.session(session));
+    let sql = request.ksql.clone();
+    let session = request.session(session);
+
     Ok(upgrade.max_message_size(64 << 10).on_upgrade(async move |mut socket| {
         let revoked = async {
             match identity {
@@ -42,6 +44,7 @@ pub(super) async fn query(
             outcome = run(&server, &sql, &session, &mut socket) => outcome,
             () = revoked => Err(Failure::generic(403, "The caller is no longer authorized.")),
         };
+
         let frame = match outcome {
             Ok(()) => CloseFrame { code: close_code::NORMAL, reason: "done".into() },
             Err(failure) => {
@@ -69,7 +72,7 @@ async fn send(socket: &mut WebSocket, text: String) -> Result<(), Failure> {
 }
 
 async fn run(server: &Server, sql: &str, session: &Session, socket: &mut WebSocket) -> Result<(), Failure> {
-    let statement = only(server, sql, session)?;
+    let statement = single_query(server, sql, session)?;
     if let Statement::Print { .. } = statement {
         let mut lines = super::print_topic::print(server, &statement, sql, session).await?.into_body();
         while let Some(Some(Ok(frame))) = unless_closed(socket, lines.frame()).await {
@@ -78,16 +81,19 @@ async fn run(server: &Server, sql: &str, session: &Session, socket: &mut WebSock
         }
         return Ok(());
     }
+
     let mut results = begin(server, &statement, sql, session).await?;
     send(socket, json!(fields(&results.schema)).to_string()).await?;
-    let mut warn_at = tokio::time::Instant::now() + WARN_EVERY;
+    let mut warn_at = tokio::time::Instant::now() + WARNING_INTERVAL;
     while let Some(Some(found)) = unless_closed(socket, results.rows.recv()).await {
         let found = found.map_err(|error: Error| Failure::statement(&error, "", Vec::new()))?;
         let tombstone = if found.is_gone { ",\"tombstone\":true" } else { "" };
         send(socket, format!("{{\"row\":{{\"columns\":{}{tombstone}}}}}", row(&results.schema, &found)))
             .await?;
         if warn_at <= tokio::time::Instant::now() {
-            (warn_at, _) = (tokio::time::Instant::now() + WARN_EVERY, results.warning());
+            warn_at = tokio::time::Instant::now() + WARNING_INTERVAL;
+            // The warning is only logged, and not sent.
+            results.warning();
         }
     }
     results.warning();
