@@ -93,14 +93,16 @@ impl Cursor for Box<dyn Cursor + '_> {
 /// Merges cursors. Equal keys come in the order of their inputs.
 pub(crate) struct Merge<C> {
     inputs: Vec<C>,
-    /// The inputs that have an entry, the smallest last.
+    /// The indexes of the inputs that have an entry. The input with the smallest key is last.
     order: Vec<usize>,
 }
 
 impl<C: Cursor> Merge<C> {
     pub(crate) fn new(inputs: Vec<C>) -> Self {
         let mut merge = Self { order: Vec::with_capacity(inputs.len()), inputs };
-        (0..merge.inputs.len()).for_each(|index| merge.enqueue(index));
+        for index in 0..merge.inputs.len() {
+            merge.enqueue(index);
+        }
         merge
     }
 
@@ -109,6 +111,7 @@ impl<C: Cursor> Merge<C> {
         self.order.last().map(|index| &self.inputs[*index])
     }
 
+    /// Inserts an input into `order` by its current key, unless the input is at its end.
     fn enqueue(&mut self, index: usize) {
         let rank = |index: usize| self.inputs[index].entry().map(|(key, _)| (key, index));
         if let own @ Some(_) = rank(index) {

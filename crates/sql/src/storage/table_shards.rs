@@ -53,6 +53,7 @@ pub(crate) struct PageRequest {
     pub(crate) shard: usize,
     pub(crate) from: Vec<u8>,
     pub(crate) to: Option<Vec<u8>>,
+    /// About how many bytes of entries the page may cover.
     pub(crate) budget: usize,
     /// A replica that has not reached this offset of the first partition counts as loading.
     pub(crate) offset_min: i64,
@@ -60,20 +61,21 @@ pub(crate) struct PageRequest {
 
 /// Why a server returns no page.
 pub(crate) enum Miss {
-    /// It has no replica, or cannot be reached.
+    /// The server has no replica, or cannot be reached.
     Absent,
-    /// It is still loading; with the cause of the delay, if known.
+    /// The replica is still loading. Holds the cause of the delay, if that is known.
     Loading(Option<String>),
-    /// It no longer follows the table, for this reason.
+    /// The server no longer follows the table, for this reason.
     Halted(String),
 }
 
+/// This server's replicas of table shards, and its access to the replicas of other servers.
 pub(crate) struct Tables {
     directory: PathBuf,
     /// Keeps other servers on this machine out of the directory.
     _lock: FileLock,
     pub(crate) peers: Peers,
-    /// Owner and standbys.
+    /// How many servers keep each shard: its owner and the standbys.
     copies: usize,
     replicas: Mutex<BTreeMap<ShardId, Arc<Replica>>>,
     /// The shards that queries found nowhere, and until when they are kept here.
@@ -97,6 +99,7 @@ fn claim_directory(parent: &Path) -> io::Result<(PathBuf, FileLock, u64)> {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             locked => locked?,
         };
+
         let mut file = lock.file();
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
@@ -127,6 +130,7 @@ impl Tables {
         let (directory, lock, id) = claimed.map_err(|error| {
             Error::server(format!("cannot use {}: {error}; set state.dir", parent.display()))
         })?;
+
         // A server that was killed has left the files of its queries.
         crate::storage::state_dir::remove_own(&directory.join(SPILL_DIRECTORY));
         let (wake, halts) = (Arc::new(Notify::new()), Arc::<Halts>::default());
@@ -145,7 +149,7 @@ impl Tables {
         }))
     }
 
-    /// No other server uses it.
+    /// Returns this server's directory, which no other server uses.
     pub(crate) fn directory(&self) -> &Path {
         &self.directory
     }
@@ -167,7 +171,8 @@ impl Tables {
         let mut usage = BTreeMap::<_, (u64, u64)>::new();
         for replica in self.replicas.lock().values() {
             let (shards, bytes) = usage.entry(replica.source.name.clone()).or_default();
-            (*shards, *bytes) = (*shards + u64::from(replica.is_ready()), *bytes + replica.store.size());
+            *shards += u64::from(replica.is_ready());
+            *bytes += replica.store.size();
         }
         usage
     }
@@ -196,6 +201,7 @@ impl Tables {
         }
     }
 
+    /// Opens the replicas that this server should have, closes the others, and updates its status.
     fn reconcile(&self, sources: &[Arc<Source>]) {
         halts::resume_dropped(sources);
         let members = self.peers.members();
@@ -212,16 +218,21 @@ impl Tables {
         let wanted: BTreeMap<ShardId, _> = shards
             .filter(|(id, source)| leased.contains(id) || source.is_queryable() && is_assigned(*id))
             .collect();
+
         let view = placement::view(&members);
         // A shard that moves is served here until all servers agree on their members and have loaded their shards.
         let is_handed_over = self.peers.all_report(Status { view, is_settled: true });
+
         let exists = |table: i64| sources.iter().any(|source| source.id == table);
         let is_obsolete = |id: &ShardId, replica: &mut Arc<Replica>| {
             replica.is_closed()
                 || !wanted.contains_key(id) && (is_handed_over || !replica.is_ready() || !exists(id.0))
         };
         let obsolete: Vec<_> = self.replicas.lock().extract_if(.., is_obsolete).collect();
-        obsolete.iter().for_each(|(_, replica)| replica.close());
+        for (_, replica) in &obsolete {
+            replica.close();
+        }
+
         let missing: Vec<_> =
             wanted.iter().filter(|(id, _)| !self.replicas.lock().contains_key(id)).collect();
         let opened: Vec<_> = missing
@@ -232,6 +243,8 @@ impl Tables {
             .lock()
             .extend(opened.iter().map(|replica| ((replica.source.id, replica.shard), replica.clone())));
         self.followers.load(opened);
+
+        // Delete the directories of shards that no replica uses, once the other servers have theirs.
         let held: BTreeSet<PathBuf> = self.replicas.lock().keys().map(|id| self.path(*id)).collect();
         for entry in std::fs::read_dir(&self.directory).into_iter().flatten().flatten() {
             if is_handed_over
@@ -241,6 +254,7 @@ impl Tables {
                 crate::storage::state_dir::remove_own(&entry.path());
             }
         }
+
         let is_settled =
             self.replicas.lock().values().all(|replica| replica.is_ready() || replica.halt().is_some());
         *self.status.lock() = Status { view, is_settled };
@@ -268,10 +282,11 @@ impl Tables {
 
     /// Lets the shards of a captured table be loaded.
     pub(crate) fn admit_captured(&self, source: &Arc<Source>) {
-        // It outlasts the leases that the query takes.
+        // The table is kept for longer than the leases that the query takes.
         self.captured.lock().insert(source.id, (source.clone(), Instant::now() + 6 * LEASE));
     }
 
+    /// Makes this server load a shard and keep it for [`LEASE`], whether or not the shard is assigned to it.
     fn lease(&self, id: ShardId) {
         if self.leases.lock().insert(id, Instant::now() + LEASE).is_none() {
             self.wake.notify_one();
@@ -280,10 +295,17 @@ impl Tables {
 
     /// Reads from this server, the owner or a standby, whichever is ready first in that order.
     pub(crate) async fn page(&self, source: &Source, request: &PageRequest) -> Result<Page> {
-        let (id, started, mut problem) = ((request.table, request.shard), Instant::now(), None);
+        let id = (request.table, request.shard);
+        let started = Instant::now();
+        let mut problem = None;
+
+        // A table that is not queryable is assigned to no server, so this server loads all its shards.
         if !source.is_queryable() {
-            (0..SHARDS).for_each(|shard| self.lease((source.id, shard)));
+            for shard in 0..SHARDS {
+                self.lease((source.id, shard));
+            }
         }
+
         loop {
             let mut misses = match self.local_page(request) {
                 Ok(page) => return Ok(page),
@@ -295,12 +317,14 @@ impl Tables {
                     Err(miss) => misses.push(miss),
                 }
             }
+
             if let Some(Miss::Halted(reason)) = misses.iter().find(|miss| !matches!(miss, Miss::Absent)) {
                 return Err(Error::server(format!("The table {} cannot be read. {reason}", source.name)));
             }
             if started.elapsed() > TAKEOVER_DELAY && misses.iter().all(|miss| matches!(miss, Miss::Absent)) {
                 self.lease(id);
             }
+
             problem = misses
                 .into_iter()
                 .find_map(|miss| if let Miss::Loading(problem) = miss { problem } else { None })

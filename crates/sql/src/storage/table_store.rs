@@ -22,10 +22,11 @@ use tempfile::{NamedTempFile, TempPath};
 
 use crate::storage::sorted_runs::{Block, Cursor, Merge, Run, RunWriter, corrupt, put_entry};
 
-/// A directory of another format is rebuilt from the topic.
+/// The format of a shard's files. A directory of another format is rebuilt from the topic.
 const FORMAT: u32 = 1;
 const MANIFEST: &str = "manifest.json";
 const BLOCK_SIZE: usize = 4 << 10;
+/// How many runs of one level are merged at once.
 const FAN_IN: usize = 4;
 /// What an entry of the memtable costs besides its key and value.
 const ENTRY_OVERHEAD: usize = 96;
@@ -36,7 +37,7 @@ pub(crate) struct Checkpoint {
     pub(crate) topic_id: String,
     /// The next offset of each partition.
     pub(crate) offsets: Vec<i64>,
-    /// When it was last known to have seen every tombstone, in milliseconds since the epoch.
+    /// When the shard was last known to have seen every tombstone, in milliseconds since the epoch.
     pub(crate) current_at: i64,
     /// The highest timestamp below the offsets. Manifests of earlier releases lack it.
     #[serde(default)]
@@ -73,7 +74,7 @@ pub(crate) struct Page {
     pub(crate) next: Option<Vec<u8>>,
 }
 
-/// Has one writer, one merging thread, and any number of readers.
+/// The store of one shard. It has one writer, one merging thread, and any number of readers.
 pub(crate) struct TableStore {
     directory: PathBuf,
     /// Locked before `contents`.
@@ -82,7 +83,7 @@ pub(crate) struct TableStore {
 }
 
 impl TableStore {
-    /// Creates no file before the first flush. A directory that cannot be read is deleted.
+    /// Opens a store, and creates no file before the first flush. A directory that cannot be read is deleted.
     pub(crate) fn open(directory: PathBuf) -> Self {
         let store = Self { directory, manifest: Mutex::default(), contents: RwLock::default() };
         if let Err(error) = store.load() {
@@ -100,15 +101,19 @@ impl TableStore {
         if manifest.format != FORMAT {
             return Err(corrupt("another format"));
         }
+
         let paths: Vec<PathBuf> = manifest.runs.iter().map(|(number, _)| self.path(*number)).collect();
         let runs =
             paths.iter().map(|path| Run::open(File::open(path)?).map(Arc::new)).collect::<io::Result<_>>()?;
+
+        // Files that the manifest does not list are left from an interrupted flush or merge.
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
             if !paths.contains(&path) && !path.ends_with(MANIFEST) {
                 fs::remove_file(path)?;
             }
         }
+
         (*self.manifest(), self.write().runs) = (manifest, runs);
         Ok(())
     }
@@ -133,12 +138,12 @@ impl TableStore {
         self.manifest().checkpoint.clone()
     }
 
-    /// The bytes in its files.
+    /// Returns the bytes in the store's files.
     pub(crate) fn size(&self) -> u64 {
         self.read().runs.iter().map(|run| run.size()).sum()
     }
 
-    /// Deletes its files. Readers can finish, and nothing is written any more.
+    /// Deletes the store's files. Readers can finish, and nothing is written any more.
     pub(crate) fn remove(&self) {
         let mut manifest = self.manifest();
         if !std::mem::replace(&mut manifest.is_removed, true) {
@@ -158,10 +163,11 @@ impl TableStore {
     pub(crate) fn set_partitioning(&self, partitions: usize, window_bytes: usize) {
         let mut contents = self.write();
         let topic = Arc::make_mut(&mut contents.topic);
-        (topic.partitions, topic.window_bytes) = (partitions, window_bytes);
+        topic.partitions = partitions;
+        topic.window_bytes = window_bytes;
     }
 
-    /// Returns by how many bytes the memtable grew.
+    /// Adds entries to the memtable. Returns by how many bytes it grew.
     pub(crate) fn apply(&self, entries: impl Iterator<Item = Entry>) -> isize {
         let (mut contents, mut growth) = (self.write(), 0);
         for (key, versions) in entries {
@@ -180,6 +186,7 @@ impl TableStore {
         if manifest.is_removed {
             return Ok(());
         }
+
         fs::create_dir_all(&self.directory)?;
         if !self.read().memtable.is_empty() {
             let (run, file) = self.write_run(|writer| {
@@ -190,10 +197,12 @@ impl TableStore {
             let mut contents = self.write();
             contents.runs.push(run);
             let flushed = std::mem::take(&mut contents.memtable);
-            // Readers need not wait while it is freed.
+            // The lock is released first, so that readers need not wait while the memtable is freed.
             drop((contents, flushed));
         }
-        (manifest.format, manifest.checkpoint) = (FORMAT, checkpoint);
+
+        manifest.format = FORMAT;
+        manifest.checkpoint = checkpoint;
         self.store(&manifest)
     }
 
@@ -215,7 +224,8 @@ impl TableStore {
         Ok(number)
     }
 
-    /// The directory is not synced: if a power loss leaves a manifest whose runs are missing, the shard is rebuilt.
+    /// Replaces the manifest file. The directory is not synced: if a power loss leaves a manifest whose runs are
+    /// missing, the shard is rebuilt.
     fn store(&self, manifest: &Manifest) -> io::Result<()> {
         let mut file = NamedTempFile::new_in(&self.directory)?;
         file.write_all(&serde_json::to_vec(manifest)?)?;
@@ -237,6 +247,7 @@ impl TableStore {
                     Ok(true)
                 })
             });
+
             let mut manifest = self.manifest();
             if manifest.is_removed {
                 break;
@@ -251,7 +262,8 @@ impl TableStore {
         Ok(())
     }
 
-    /// All runs once the newer ones outweigh the oldest, which bounds the space of old versions; otherwise some of one level.
+    /// Chooses the runs to merge next, and the level of the result. Takes all runs once the newer ones outweigh the
+    /// oldest, which bounds the space of old versions, and otherwise [`FAN_IN`] adjacent runs of one level.
     fn next_merge(&self) -> Option<(Range<usize>, u8, Vec<Arc<Run>>)> {
         let (manifest, contents) = (self.manifest(), self.read());
         let (oldest, newer) =
@@ -271,6 +283,8 @@ impl TableStore {
     /// Returns the current rows of `[from, to)` that about `budget` bytes of entries contain.
     pub(crate) fn page(&self, from: &[u8], to: Option<&[u8]>, budget: usize) -> io::Result<Page> {
         let (mut newest, mut next) = (Vec::new(), None);
+
+        // The memtable's part is copied, so that the files are read without the lock.
         let (runs, topic) = {
             let contents = self.read();
             let range = contents.memtable.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
@@ -283,6 +297,7 @@ impl TableStore {
             }
             (contents.runs.clone(), contents.topic.clone())
         };
+
         let mut cursors = runs.iter().map(|run| run.seek(from)).collect::<io::Result<Vec<_>>>()?;
         cursors.push(Box::new(Block::new(newest.into())?));
         let (mut rows, mut spent) = (Vec::new(), 0);
@@ -295,7 +310,9 @@ impl TableStore {
                 return Ok(false);
             }
             spent += key.len() + versions.len();
-            row::current(versions, &topic).into_iter().for_each(|row| put_entry(&mut rows, key, row));
+            if let Some(row) = row::current(versions, &topic) {
+                put_entry(&mut rows, key, row);
+            }
             Ok(true)
         })?;
         Ok(Page { rows: rows.into(), next })

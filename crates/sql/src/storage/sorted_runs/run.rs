@@ -32,7 +32,7 @@ impl RunWriter {
         }
     }
 
-    /// Keys must not decrease.
+    /// Appends an entry. Keys must not decrease.
     pub(crate) fn push(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         if self.block.is_empty() {
             put_entry(&mut self.index, key, &self.position.to_be_bytes());
@@ -58,6 +58,7 @@ impl RunWriter {
         if !self.block.is_empty() {
             self.write_block()?;
         }
+
         let index_position = self.position;
         self.block = std::mem::take(&mut self.index);
         self.write_block()?;
@@ -81,6 +82,7 @@ impl Run {
         let mut size = [0; 8];
         file.read_exact_at(&mut size, end)?;
         let size = u64::from_be_bytes(size);
+
         let index = read_block(&file, size, end)?;
         let (mut rest, mut starts) = (&index[..], Vec::new());
         while !rest.is_empty() {
@@ -133,7 +135,7 @@ fn read_block(file: &File, start: u64, end: u64) -> io::Result<Vec<u8>> {
 
 struct RunCursor {
     run: Arc<Run>,
-    /// The block after the current one.
+    /// The number of the block after the current one.
     next: usize,
     block: Block,
 }

@@ -30,7 +30,7 @@ use crate::server::{topics, unreachable};
 use crate::settings::limits;
 use crate::storage::table_store::{Checkpoint, Entry, row};
 
-/// For all memtables of one thread.
+/// The memory budget for all memtables of one thread.
 const MEMTABLE_BYTES: isize = 24 << 20;
 /// A restart reads at most about so many records of a topic again.
 const CHECKPOINT_RECORDS: i64 = 4_000_000;
@@ -43,9 +43,9 @@ const BLAMED_BYTES: usize = 4 << 20;
 /// Starts the stored key of a record whose key cannot be deserialized, so that scans report it.
 const UNREADABLE: u8 = 0xff;
 
-/// The threads end when this is dropped.
+/// A handle to the threads, which end when it is dropped.
 pub(super) struct Followers {
-    loader: mpsc::UnboundedSender<Vec<Held>>,
+    loader: mpsc::UnboundedSender<Vec<FollowedReplica>>,
     /// Each thread that uses the runtime holds a receiver.
     stop: watch::Sender<bool>,
 }
@@ -69,6 +69,7 @@ impl Followers {
                 });
             spawned.map(drop).map_err(|error| Error::server(format!("cannot start a thread: {error}")))
         };
+
         let (merges, due) = std::sync::mpsc::channel::<Arc<Replica>>();
         let merge = |replica: Arc<Replica>| {
             suspension::enter(&halts::work(&replica.source.topic));
@@ -76,14 +77,18 @@ impl Followers {
             suspension::enter("");
         };
         spawn("sql-table-merge", Box::new(move || due.into_iter().for_each(merge)))?;
+
+        // The live thread starts first, because the loader needs its sender.
         let (mut next, stop) = (None, watch::channel(false).0);
         for name in ["sql-table-live", "sql-table-load"] {
             let mut options = client.consumer();
-            (options.isolation_level, options.auto_offset_reset) =
-                (IsolationLevel::ReadCommitted, AutoOffsetReset::Earliest);
-            (options.max_poll_records, options.fetch_max_bytes) = (2000, 8 << 20);
+            options.isolation_level = IsolationLevel::ReadCommitted;
+            options.auto_offset_reset = AutoOffsetReset::Earliest;
+            options.max_poll_records = 2000;
+            options.fetch_max_bytes = 8 << 20;
             let consumer = options.build().await.map_err(unreachable)?;
             consumer.limit_decompression(budget.bytes());
+
             let (sender, inbox) = mpsc::unbounded_channel();
             let follower = Follower {
                 admin: Admin::of(consumer.cluster().clone()),
@@ -98,6 +103,7 @@ impl Followers {
                 memtable_bytes: 0,
                 refresh_at: Instant::now(),
             };
+
             let (runtime, mut stopped) = (tokio::runtime::Handle::current(), stop.subscribe());
             let run = async move {
                 tokio::select! {
@@ -123,7 +129,7 @@ impl Followers {
             if checkpoint.offsets.is_empty() {
                 checkpoint.current_at = crate::clock_and_random::now();
             }
-            Held {
+            FollowedReplica {
                 flushed: (checkpoint.offsets.iter().sum(), Instant::now()),
                 checkpoint,
                 ends: None,
@@ -138,14 +144,14 @@ impl Followers {
 }
 
 /// A replica, with what only its writer knows.
-struct Held {
+struct FollowedReplica {
     replica: Arc<Replica>,
-    /// Includes the memtable.
+    /// How far the replica has read, including the records in its memtable.
     checkpoint: Checkpoint,
-    /// The offsets at which it is loaded.
+    /// The offsets that the replica must reach to count as loaded. `None` until the topic has been checked.
     ends: Option<Vec<i64>>,
     memtable_bytes: isize,
-    /// The sum of its offsets at the last flush, and when that was.
+    /// The sum of the replica's offsets at the last flush, and when that was.
     flushed: (i64, Instant),
 }
 
@@ -153,20 +159,22 @@ struct Table {
     source: Arc<Source>,
     keys: SerdeRef<Key>,
     change_events: Option<Box<dyn Codec>>,
-    shards: BTreeMap<usize, Held>,
-    /// The partitions that the consumer reads for all of its shards; none while it has yet to seek.
+    shards: BTreeMap<usize, FollowedReplica>,
+    /// The partitions that the consumer reads for all of the table's shards. Empty while the consumer has yet to seek.
     partitions: Vec<TopicPartition>,
-    /// The record that it cannot get past. Its replicas are rebuilt once the topic no longer has that.
+    /// The error of a record that the table cannot get past. The replicas are rebuilt once the topic no longer has
+    /// that record.
     failure: Option<String>,
     is_halted: bool,
 }
 
+/// The state of the loading thread or of the live thread.
 struct Follower {
     consumer: Consumer,
     admin: Admin,
     tables: BTreeMap<i64, Table>,
-    /// Where the loader hands its replicas.
-    live: Option<mpsc::UnboundedSender<Vec<Held>>>,
+    /// Where the loader hands its replicas. `None` in the live thread itself.
+    live: Option<mpsc::UnboundedSender<Vec<FollowedReplica>>>,
     merges: std::sync::mpsc::Sender<Arc<Replica>>,
     wake: Arc<Notify>,
     budget: Budget,
@@ -177,7 +185,7 @@ struct Follower {
     refresh_at: Instant,
 }
 
-/// Nothing updates its replicas any more, so they must not serve rows.
+/// After a panic nothing updates the follower's replicas any more, so they must not serve rows.
 impl Drop for Follower {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -187,7 +195,7 @@ impl Drop for Follower {
 }
 
 impl Follower {
-    async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<Vec<Held>>) {
+    async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<Vec<FollowedReplica>>) {
         loop {
             let is_idle = self.tables.is_empty();
             let is_loading = self.live.is_some() && self.tables.values().any(|table| !table.is_halted);
@@ -201,6 +209,7 @@ impl Follower {
                 }
                 polled = self.consumer.poll(wait), if !is_idle => polled.map(|records| self.apply(&records)),
             };
+
             let polled = polled.or_else(|error| self.fail_tables().then_some(()).ok_or(error));
             if let Err(error) = self.maintain(polled).await {
                 tracing::warn!(%error, "cannot read the topics of tables");
@@ -212,11 +221,11 @@ impl Follower {
         }
     }
 
-    fn held(&mut self) -> impl Iterator<Item = &mut Held> {
+    fn held(&mut self) -> impl Iterator<Item = &mut FollowedReplica> {
         self.tables.values_mut().flat_map(|table| table.shards.values_mut())
     }
 
-    fn add(&mut self, added: Vec<Held>) {
+    fn add(&mut self, added: Vec<FollowedReplica>) {
         for held in added {
             let source = held.replica.source.clone();
             let keys = key_serde(&source, None).expect("the formats of a source were checked");
@@ -245,6 +254,7 @@ impl Follower {
             suspension::enter(&blamed.as_deref().map(halts::work).unwrap_or_default());
             self.blamed = blamed;
         }
+
         for records in chunks() {
             let (topic, partition) = (&records[0].topic, records[0].partition.0 as usize);
             let headers = |record: &ConsumerRecord| record.headers.len() * size_of::<client::RecordHeader>();
@@ -254,6 +264,7 @@ impl Follower {
                     &format!("offset {} of partition {partition} has too many headers", record.offset),
                 );
             }
+
             let readers = self
                 .tables
                 .iter()
@@ -272,7 +283,9 @@ impl Follower {
     fn fail_tables(&mut self) -> bool {
         let mut failures = self.consumer.failures();
         failures.retain(|(_, _, error)| matches!(error, client::Error::Corrupt(_)));
-        failures.iter().for_each(|(partition, _, error)| self.fail(&partition.topic, &error.to_string()));
+        for (partition, _, error) in &failures {
+            self.fail(&partition.topic, &error.to_string());
+        }
         !failures.is_empty()
     }
 
@@ -299,7 +312,8 @@ impl Follower {
         if self.live.is_some() { self.hand_over().await } else { self.pass_markers().await }
     }
 
-    /// A query of a table waits for the end of its topic, which may be the marker of a transaction.
+    /// Advances the replicas' offsets to the consumer's position. A query of a table waits for the end of its topic,
+    /// which may be the marker of a transaction.
     async fn pass_markers(&mut self) -> client::error::Result<()> {
         for table in self.tables.values().filter(|table| !table.is_halted) {
             let Some(first) = table.partitions.first() else { continue };
@@ -313,14 +327,18 @@ impl Follower {
 
     /// Makes the consumer read what the replicas need.
     async fn refresh(&mut self) -> client::error::Result<()> {
-        self.tables.values_mut().for_each(|table| table.shards.retain(|_, held| !held.replica.is_closed()));
+        for table in self.tables.values_mut() {
+            table.shards.retain(|_, held| !held.replica.is_closed());
+        }
         self.tables.retain(|_, table| !table.shards.is_empty());
         self.refresh_at = Instant::now() + REFRESH_INTERVAL;
+
         let names: Vec<Arc<str>> =
             self.tables.values().map(|table| table.source.topic.as_str().into()).collect();
         let described =
             if names.is_empty() { Vec::new() } else { self.admin.describe_topics(&names).await? };
         let topics: HashMap<_, _> = described.iter().flatten().map(|topic| (&*topic.name, topic)).collect();
+
         for table in self.tables.values_mut() {
             let halt = table.failure.clone().or_else(|| self.halts.reason(&table.source));
             table.prepare_halt(halt.as_deref(), self.live.is_none());
@@ -348,6 +366,8 @@ impl Follower {
                 self.refresh_at = Instant::now() + RETRY_DELAY;
             }
         }
+
+        // Each partition is read from the lowest offset that any replica needs.
         let mut needed: HashMap<TopicPartition, i64> = HashMap::new();
         for table in self.tables.values() {
             for (index, partition) in table.partitions.iter().enumerate() {
@@ -359,6 +379,7 @@ impl Follower {
                     .or_insert(first);
             }
         }
+
         let assigned = self.consumer.assignment();
         self.consumer.assign(needed.keys().cloned())?;
         for (partition, offset) in needed {
@@ -368,6 +389,7 @@ impl Follower {
                 self.consumer.seek(&partition, Offset(offset))?;
             }
         }
+
         if self.held().any(|held| held.replica.is_closed()) {
             self.wake.notify_one();
         }
@@ -377,9 +399,10 @@ impl Follower {
     /// Flushes the largest memtables while they exceed their budget, and those whose checkpoint is old.
     fn flush(&mut self) {
         let (merges, is_live) = (self.merges.clone(), self.live.is_none());
-        let mut all: Vec<&mut Held> = self.held().collect();
+        let mut all: Vec<&mut FollowedReplica> = self.held().collect();
         all.sort_by_key(|held| std::cmp::Reverse(held.memtable_bytes));
         let mut total: isize = all.iter().map(|held| held.memtable_bytes).sum();
+
         for held in all {
             let progress = held.checkpoint.offsets.iter().sum::<i64>();
             let is_old = progress - held.flushed.0 > CHECKPOINT_RECORDS
@@ -390,8 +413,9 @@ impl Follower {
             if is_live && held.replica.problem().is_none() {
                 held.checkpoint.current_at = crate::clock_and_random::now();
             }
-            (total, held.memtable_bytes, held.flushed) =
-                (total - held.memtable_bytes, 0, (progress, Instant::now()));
+            total -= held.memtable_bytes;
+            held.memtable_bytes = 0;
+            held.flushed = (progress, Instant::now());
             match held.replica.store.flush(held.checkpoint.clone()) {
                 Ok(()) => drop(merges.send(held.replica.clone())),
                 Err(error) => held.replica.discard(&format!("cannot write to state.dir: {error}")),
@@ -400,23 +424,25 @@ impl Follower {
         self.memtable_bytes = total;
     }
 
+    /// Passes the replicas that have finished loading to the live thread.
     async fn hand_over(&mut self) -> client::error::Result<()> {
         let mut loaded = Vec::new();
         for table in self.tables.values_mut().filter(|table| !table.partitions.is_empty()) {
             // The last offsets may belong to transaction markers, which no poll returns.
             for (index, partition) in table.partitions.iter().enumerate() {
                 let position = self.consumer.position(partition).await?.0;
-                table.shards.values_mut().for_each(|held| {
-                    held.checkpoint.offsets[index] = position.max(held.checkpoint.offsets[index])
-                });
+                for held in table.shards.values_mut() {
+                    held.checkpoint.offsets[index] = position.max(held.checkpoint.offsets[index]);
+                }
             }
-            let is_loaded = |_: &usize, held: &mut Held| {
+            let is_loaded = |_: &usize, held: &mut FollowedReplica| {
                 held.ends.as_ref().is_some_and(|ends| {
                     held.checkpoint.offsets.iter().zip(ends).all(|(next, end)| next >= end)
                 })
             };
             loaded.extend(table.shards.extract_if(.., is_loaded).map(|(_, held)| held));
         }
+
         if let Some(live) = self.live.as_ref().filter(|_| !loaded.is_empty()) {
             for held in &loaded {
                 held.replica.set_offset(held.checkpoint.offsets[0]);
@@ -431,7 +457,8 @@ impl Follower {
 }
 
 impl Table {
-    /// While it is halted and when that ends, its replicas are checked like new ones: the topic may lose what they still need.
+    /// While the table is halted and when the halt ends, its replicas are checked like new ones: the topic may lose
+    /// what they still need.
     fn prepare_halt(&mut self, reason: Option<&str>, is_live: bool) {
         let was_halted = std::mem::replace(&mut self.is_halted, reason.is_some());
         if reason.is_some() && !was_halted {
@@ -448,7 +475,8 @@ impl Table {
     /// Stores records of one partition. Returns by how many bytes the memtables grew.
     fn apply(&mut self, records: &[ConsumerRecord]) -> isize {
         let (mut entries, mut scratch): ([Vec<Entry>; SHARDS], _) = Default::default();
-        let (partition, end) = (records[0].partition.0, records[records.len() - 1].offset.0 + 1);
+        let partition = records[0].partition.0;
+        let end = records[records.len() - 1].offset.0 + 1;
         for record in records {
             let Some(raw) = &record.key else { continue };
             let header = Part::Key.consumed_header(&record.headers);
@@ -474,8 +502,9 @@ impl Table {
                 ));
             }
         }
+
         let latest = records.iter().map(|record| record.timestamp).max().unwrap_or(0);
-        let apply = |(shard, held): (&usize, &mut Held)| {
+        let apply = |(shard, held): (&usize, &mut FollowedReplica)| {
             let next = &mut held.checkpoint.offsets[partition as usize];
             *next = end.max(*next);
             held.advance_time(latest);
@@ -491,7 +520,8 @@ impl Table {
         self.shards.iter_mut().map(apply).sum()
     }
 
-    /// Keys are stored by value, so that two spellings of a JSON key, or two schema versions of an Avro key, are one row.
+    /// Returns the stored key of a record, and its shard. Keys are stored by value, so that two spellings of a JSON
+    /// key, or two schema versions of an Avro key, are one row.
     fn stored_key(&self, raw: &bytes::Bytes, header: Option<&[u8]>) -> (Vec<u8>, usize) {
         let (mut stored, window) = match self.keys.deserialize_with_schema_id(&self.source.topic, raw, header)
         {
@@ -499,10 +529,10 @@ impl Table {
             Err(_) => ([&[UNREADABLE], &raw[..]].concat(), None),
         };
         let shard = shard_of(&stored);
-        window
-            .iter()
-            .flat_map(|window| [window.start, window.end])
-            .for_each(|time| sort_key::put_i64(&mut stored, time));
+        if let Some(window) = window {
+            sort_key::put_i64(&mut stored, window.start);
+            sort_key::put_i64(&mut stored, window.end);
+        }
         (stored, shard)
     }
 
@@ -519,6 +549,7 @@ impl Table {
         let in_order = |offsets: HashMap<TopicPartition, Offset>| {
             partitions.iter().map(|partition| offsets[partition].0).collect::<Vec<_>>()
         };
+
         let has_new = self.shards.values().any(|held| held.ends.is_none());
         let starts = if has_new || self.source.windowing.is_some() {
             in_order(consumer.beginning_offsets(&partitions).await?)
@@ -532,11 +563,13 @@ impl Table {
             tombstone_retention =
                 configured.ok().and_then(|ms| ms.parse().ok()).unwrap_or(tombstone_retention);
         }
+
         let topic_id = match partitions.first().map_or(0, |first| streams::history(consumer.cluster(), first))
         {
             0 => topic.id.to_string(),
             history => format!("{}/{history}", topic.id),
         };
+
         for held in self.shards.values_mut() {
             if let Some(reason) = held.invalidity(&topic_id, &starts, &ends, tombstone_retention) {
                 held.replica.discard(reason);
@@ -544,11 +577,9 @@ impl Table {
             held.checkpoint.topic_id.clone_from(&topic_id);
             held.checkpoint.offsets.resize(partitions.len().max(held.checkpoint.offsets.len()), 0);
             if held.ends.is_none() {
-                held.checkpoint
-                    .offsets
-                    .iter_mut()
-                    .zip(&starts)
-                    .for_each(|(next, start)| *next = (*next).max(*start));
+                for (next, start) in held.checkpoint.offsets.iter_mut().zip(&starts) {
+                    *next = (*next).max(*start);
+                }
                 held.ends = Some(ends.clone());
             }
             held.replica.store.set_partitioning(partitions.len(), Windowing::bytes(self.source.windowing));
@@ -563,7 +594,7 @@ impl Table {
     }
 }
 
-impl Held {
+impl FollowedReplica {
     fn advance_time(&mut self, timestamp: i64) {
         self.checkpoint.stream_time = self.checkpoint.stream_time.max(timestamp);
         if let Some(retention) = self.replica.source.retention {
@@ -571,7 +602,7 @@ impl Held {
         }
     }
 
-    /// Why it cannot continue from its checkpoint.
+    /// Returns why the replica cannot continue from its checkpoint, or `None` if it can.
     fn invalidity(
         &self,
         topic_id: &str,
@@ -583,6 +614,7 @@ impl Held {
         if !own.is_empty() && own != topic_id {
             return Some("the topic was recreated");
         }
+
         if self.ends.is_some() || offsets.is_empty() {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Why a server stops following the topic of one table. Its replicas keep their rows, but serve none.
+//! Why a server stops following the topic of one table. The table's replicas keep their rows, but serve none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +17,13 @@ use crate::syntax::statement::Kind;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const WORK_PREFIX: &str = "the tables of ";
 
-/// What the supervisor blames. It is one for all tables of a topic, because each would fail on the same records.
+/// Returns the name of the work that the supervisor blames for a crash. All tables of a topic share the name, because
+/// each would fail on the same records.
 pub(super) fn work(topic: &str) -> String {
     format!("{WORK_PREFIX}{topic}")
 }
 
-/// The reasons of the source tables whose owners may no longer read them, by id.
+/// The reason for the halt of each source table whose owner may no longer read it, by table id.
 #[derive(Default)]
 pub(crate) struct Halts(Mutex<BTreeMap<i64, String>>);
 

@@ -26,7 +26,7 @@ pub(crate) const SECRET_HEADER: &str = "x-ottla-peer-secret";
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(300);
-/// After this time a standby is asked instead.
+/// The timeout of a request to a peer, after which a standby is asked instead.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// A server that restarts within this time keeps its shards.
 const GRACE: Duration = Duration::from_secs(60);
@@ -37,15 +37,16 @@ pub(crate) struct Announcement {
     pub(crate) url: String,
     pub(crate) request_secret: String,
     pub(crate) response_secret: String,
-    /// A mirror also copies the announcements of another cluster's servers. Releases before 1.1 name no cluster.
+    /// The server's cluster, because a mirror also copies the announcements of another cluster's servers. Releases
+    /// before 1.1 name no cluster.
     cluster_id: Option<String>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Status {
-    /// Identifies the members that it sees.
+    /// A hash of the members that the server sees.
     pub(super) view: u64,
-    /// Whether it has loaded all its shards for them.
+    /// Whether the server has loaded all the shards that it has among those members.
     pub(super) is_settled: bool,
 }
 
@@ -63,8 +64,8 @@ pub(crate) struct PageParameters {
 
 impl PageParameters {
     pub(crate) fn request(self) -> Option<PageRequest> {
-        let (from, to) =
-            (BASE64.decode(self.from).ok()?, self.to.map(|to| BASE64.decode(to)).transpose().ok()?);
+        let from = BASE64.decode(self.from).ok()?;
+        let to = self.to.map(|to| BASE64.decode(to)).transpose().ok()?;
         Some(PageRequest {
             table: self.table,
             shard: self.shard,
@@ -76,7 +77,8 @@ impl PageParameters {
     }
 }
 
-/// One entry: the start of the next page, which is empty for none, and the rows.
+/// Encodes a page as one block entry. The key is the start of the next page, or empty if there is none, and the value
+/// is the rows.
 pub(crate) fn encode_page(page: &Page) -> Vec<u8> {
     let mut body = Vec::new();
     put_entry(&mut body, page.next.as_deref().unwrap_or_default(), &page.rows);
@@ -88,7 +90,7 @@ struct Peer {
     announced_at: Instant,
     responded_at: Option<Instant>,
     probe_at: Instant,
-    /// `None` if its last request failed.
+    /// `None` if the last request to the peer failed.
     status: Option<Status>,
 }
 
@@ -100,7 +102,7 @@ impl Peer {
 
 pub(crate) struct Peers {
     id: u64,
-    /// Set once this server listens.
+    /// This server's announcement, and its client for requests to peers. Set once this server listens.
     own: OnceLock<(Announcement, Client)>,
     others: Mutex<BTreeMap<u64, Peer>>,
 }
@@ -131,7 +133,7 @@ impl Peers {
         security::secrets_match(secret, own.request_secret.as_bytes()).then_some(&own.response_secret)
     }
 
-    /// Including this server.
+    /// Returns the ids of the members, including this server.
     pub(crate) fn members(&self) -> Vec<u64> {
         self.others
             .lock()
@@ -167,6 +169,7 @@ impl Peers {
         }
     }
 
+    /// Updates the peers from their announcements, and returns those that are due for a probe.
     fn due(&self, announced: BTreeMap<u64, Arc<Announcement>>) -> Vec<Arc<Announcement>> {
         let (mut others, now) = (self.others.lock(), Instant::now());
         others.retain(|id, _| announced.contains_key(id));
@@ -195,11 +198,18 @@ impl Peers {
                 "a SQL server changed its state"
             );
         }
-        (peer.responded_at, peer.status) = (status.map(|_| Instant::now()).or(peer.responded_at), status);
+
+        if status.is_some() {
+            peer.responded_at = Some(Instant::now());
+        }
+        peer.status = status;
+
+        // The longer a peer has been silent, the less often it is probed.
         let silence = peer.responded_at.map_or(peer.announced_at, |at| at.max(peer.announced_at)).elapsed();
         peer.probe_at = Instant::now() + (silence / 10).clamp(PROBE_INTERVAL, PROBE_INTERVAL_MAX);
     }
 
+    /// Sends a request to a peer. Returns `None` if it fails, or if the response lacks the peer's secret.
     async fn get(&self, peer: &Announcement, path: &str) -> Option<(StatusCode, Bytes)> {
         let request =
             self.own.get()?.1.get(format!("{}{path}", peer.url)).header(SECRET_HEADER, &peer.request_secret);
@@ -208,7 +218,10 @@ impl Peers {
             response.headers().get(SECRET_HEADER)?.as_bytes(),
             peer.response_secret.as_bytes(),
         );
-        let status = is_authentic.then_some(response.status())?;
+        if !is_authentic {
+            return None;
+        }
+        let status = response.status();
         Some((status, response.bytes().await.ok()?))
     }
 
@@ -219,6 +232,7 @@ impl Peers {
             "{PAGE_PATH}?table={table}&shard={shard}&budget={budget}&offset_min={offset_min}&from={}{to}",
             BASE64.encode(from)
         );
+
         match self.get(peer, &path).await {
             Some((StatusCode::OK, body)) => {
                 let (next, rows) = take_entry(&mut &body[..]).ok_or(Miss::Absent)?;

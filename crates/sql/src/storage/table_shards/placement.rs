@@ -1,4 +1,5 @@
-//! Which shard has a key, and which servers have a shard. Pure, and the same in every version: servers must agree on it.
+//! Which shard has a key, and which servers have a shard. These are pure functions that must be the same in every
+//! version, because servers must agree on them.
 
 use super::ShardId;
 use crate::data::sort_key;
@@ -6,10 +7,12 @@ use crate::data::value::Value;
 
 pub(crate) const SHARDS: usize = 16;
 
-/// How the stored keys of a key's rows start. A window follows it.
+/// Returns the prefix of the stored keys of a key's rows. In a windowed table, the window follows the prefix.
 pub(crate) fn key_prefix(columns: &[Value]) -> Vec<u8> {
     let mut prefix = Vec::with_capacity(32);
-    columns.iter().for_each(|value| sort_key::put(&mut prefix, value));
+    for value in columns {
+        sort_key::put(&mut prefix, value);
+    }
     prefix
 }
 
@@ -32,12 +35,14 @@ pub(super) fn ranked(members: &[u64], (table, shard): ShardId, copies: usize) ->
     for index in 0..=shard {
         let seed = mix(mix(table as u64).wrapping_add(index as u64));
         loads.sort_by_key(|(member, load)| (*load >= share, mix(member ^ seed)));
-        loads.iter_mut().take(copies).for_each(|(_, load)| *load += 1);
+        for (_, load) in loads.iter_mut().take(copies) {
+            *load += 1;
+        }
     }
     loads.into_iter().map(|(member, _)| member).collect()
 }
 
-/// Equal for equal sets of members.
+/// Returns a hash that is equal for equal sets of members.
 pub(super) fn view(members: &[u64]) -> u64 {
     members.iter().fold(0, |view, member| view ^ mix(*member))
 }

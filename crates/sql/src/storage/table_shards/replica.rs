@@ -15,11 +15,11 @@ pub(super) struct Replica {
     pub(super) store: TableStore,
     is_loaded: AtomicBool,
     is_closed: AtomicBool,
-    /// Its store has all records of the first partition below this offset. The topic of a view has no other.
+    /// The store has all records of the first partition below this offset. The topic of a view has no other partition.
     offset: AtomicI64,
-    /// What keeps it from loading.
+    /// What keeps the replica from loading.
     problem: Mutex<Option<String>>,
-    /// Why its topic is not followed.
+    /// Why the replica's topic is not followed.
     halt: Mutex<Option<String>>,
 }
 
@@ -58,7 +58,7 @@ impl Replica {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Deletes it. If its shard is still wanted here, a new replica takes its place.
+    /// Deletes the replica. If its shard is still wanted here, a new replica takes its place.
     pub(super) fn close(&self) {
         self.store.remove();
         self.is_closed.store(true, Ordering::Release);

@@ -1,6 +1,7 @@
 //! A stored row: the latest record of its key in each partition. Producers that partition differently can write one key to
-//! several partitions, and then the latest timestamp wins. Among equal ones, the partition that queries write to wins: an
-//! aggregate keeps its timestamp for an older record, and release 98a1f34 wrote some windows to other partitions.
+//! several partitions, and then the latest timestamp wins. Among equal timestamps, the partition that queries write to
+//! wins: an aggregate keeps its timestamp for an older record, and a topic can hold older versions of a window in
+//! other partitions.
 //!
 //! ```text
 //! versions   (length | row)…
@@ -36,15 +37,17 @@ pub(crate) fn encode(
     scratch: &mut Vec<u8>,
 ) -> Box<[u8]> {
     scratch.clear();
-    [place.partition.into(), place.offset, place.timestamp]
-        .into_iter()
-        .for_each(|number: i64| put_varint(scratch, number as u64));
+    for number in [i64::from(place.partition), place.offset, place.timestamp] {
+        put_varint(scratch, number as u64);
+    }
     put_bytes(scratch, value);
     put_bytes(scratch, Some(key));
     for header in place.headers {
         put_bytes(scratch, Some(&header.key));
         put_bytes(scratch, header.value.as_deref());
     }
+
+    // The length is known only now, so it is appended and then moved to the front.
     let length = scratch.len();
     put_varint(scratch, length as u64 + 1);
     [&scratch[length..], &scratch[..length]].concat().into()
