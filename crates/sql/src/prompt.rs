@@ -122,7 +122,7 @@ impl Arguments {
     }
 }
 
-/// Reads a text file in any of the encodings that `base::text::decode` detects.
+/// Reads a text file in UTF-8, or in UTF-16 with a byte-order mark.
 fn read_text(file: &str) -> std::io::Result<String> {
     Ok(base::text::decode(&std::fs::read(file)?)?)
 }
