@@ -78,7 +78,7 @@ pub(crate) struct RawRecord<'a> {
     pub(crate) place: Place<'a>,
 }
 
-/// Passes records to a function until it stops.
+/// A reader calls the given function with each record, until the records end or the function returns a [`Stop`].
 pub(crate) type Reader<'a> = Box<dyn FnOnce(&mut dyn FnMut(RawRecord<'_>) -> Outcome) -> Outcome + Send + 'a>;
 
 /// Where scans get their records.
@@ -111,17 +111,18 @@ pub(crate) struct Resources<'a> {
     pub(crate) problems: &'a Arc<Problems>,
     pub(crate) is_canceled: Arc<dyn Fn() -> bool + Send + Sync>,
     pub(crate) spill: &'a Spill,
-    /// In bytes, for all operators together.
+    /// The memory limit in bytes, for all operators together.
     pub(crate) memory: usize,
     pub(crate) threads: usize,
     pub(crate) budget: Budget,
 }
 
+/// The state that all operators and threads of one query share.
 struct Context<'a> {
     resources: &'a Resources<'a>,
-    /// The share of each operator that keeps rows.
+    /// The memory, in bytes, of each operator that keeps rows.
     memory: usize,
-    /// One of the threads has failed, so the others stop.
+    /// Set when one of the threads has failed, so that the others stop.
     has_failed: AtomicBool,
 }
 
@@ -135,9 +136,11 @@ pub(crate) fn execute(
     resources: &Resources<'_>,
     sink: &(dyn Fn(&[Value]) -> Outcome + Sync),
 ) -> Result<()> {
-    let memory =
-        resources.memory / plan.nodes().into_iter().filter_map(Node::analytical_clause).count().max(1);
+    // The operators that keep rows share the memory equally.
+    let operator_count = plan.nodes().into_iter().filter_map(Node::analytical_clause).count();
+    let memory = resources.memory / operator_count.max(1);
     let context = Context { resources, memory, has_failed: false.into() };
+
     let outcome = context.in_parallel(plan, |pipeline, _| pipeline.run(&mut |row| sink(row)));
     resources.problems.collect();
     match outcome {
@@ -147,17 +150,21 @@ pub(crate) fn execute(
 }
 
 /// Counts the work of a loop, and checks regularly whether the query should end.
-struct Ticker<'a>(&'a Context<'a>, u32);
+struct Ticker<'a> {
+    context: &'a Context<'a>,
+    ticks: u32,
+}
 
 impl Ticker<'_> {
     fn tick(&mut self) -> Outcome {
-        self.1 = self.1.wrapping_add(1);
-        if !self.1.is_multiple_of(512) && !crate::budget::was_costly() {
+        self.ticks = self.ticks.wrapping_add(1);
+        if !self.ticks.is_multiple_of(512) && !crate::budget::was_costly() {
             return Ok(());
         }
-        let Resources { problems, is_canceled, .. } = self.0.resources;
+
+        let Resources { problems, is_canceled, .. } = self.context.resources;
         problems.collect();
-        if is_canceled() || self.0.has_failed.load(Ordering::Relaxed) {
+        if is_canceled() || self.context.has_failed.load(Ordering::Relaxed) {
             Err(canceled().into())
         } else {
             Ok(())
@@ -165,7 +172,7 @@ impl Ticker<'_> {
     }
 }
 
-/// A source of rows, and the stages that need no other rows.
+/// A source of rows, and the stages after it that handle one row at a time.
 struct Pipeline<'a> {
     context: &'a Context<'a>,
     source: Box<dyn FnOnce(Sink<'_>) -> Outcome + Send + 'a>,
@@ -173,7 +180,8 @@ struct Pipeline<'a> {
 }
 
 impl Pipeline<'_> {
-    /// A LIMIT ends it without an error, whether its own or one further on.
+    /// Passes the pipeline's rows to `sink`. Reaching a LIMIT is not an error, whether the LIMIT is in this pipeline
+    /// or downstream.
     fn run(mut self, sink: Sink<'_>) -> Outcome {
         let (mut ticker, budget) = (self.context.ticker(), self.context.resources.budget);
         let outcome = if self.stages.iter().any(Stage::is_exhausted) {
@@ -190,7 +198,7 @@ impl Pipeline<'_> {
 
 impl<'a> Context<'a> {
     fn ticker(&'a self) -> Ticker<'a> {
-        Ticker(self, 0)
+        Ticker { context: self, ticks: 0 }
     }
 
     /// Returns at most `count` pipelines that together return the rows of a plan.
@@ -215,8 +223,9 @@ impl<'a> Context<'a> {
             | Node::Project(input, _)
             | Node::Explode(input, _)
             | Node::Limit { input, .. } => {
-                let mut pipelines =
-                    self.open(input, if matches!(*plan.node, Node::Limit { .. }) { 1 } else { count })?;
+                // A LIMIT counts all rows, so they must pass through a single pipeline.
+                let count = if matches!(*plan.node, Node::Limit { .. }) { 1 } else { count };
+                let mut pipelines = self.open(input, count)?;
                 for pipeline in &mut pipelines {
                     pipeline.stages.extend(Stage::of(plan)?);
                 }
@@ -239,6 +248,7 @@ impl<'a> Context<'a> {
         if pipelines.len() == 1 {
             return Ok(vec![work(pipelines.remove(0), memory)?]);
         }
+
         let work = |pipeline| {
             service_runtime::panics::unwind_on_this_thread();
             work(pipeline, memory).inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))
@@ -257,7 +267,8 @@ impl<'a> Context<'a> {
             };
             threads.into_iter().map(join).collect()
         });
-        // The cause comes before the cancellations that followed from it.
+
+        // The error of the thread that failed is sorted before the cancellations that it caused in the other threads.
         outcomes.sort_by_key(|outcome| matches!(outcome, Err(Stop::Failed(error)) if **error == canceled()));
         outcomes.into_iter().collect()
     }

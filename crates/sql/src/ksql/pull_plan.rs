@@ -48,7 +48,7 @@ pub(crate) enum Node {
     Over(Plan, Box<Over>, WindowFunction),
     Join(Join),
     Distinct(Plan),
-    /// Only the first `top` rows are read.
+    /// Sorts the input. Only the first `top` rows of the result are read.
     Sort {
         input: Plan,
         keys: Vec<(usize, Order)>,
@@ -61,7 +61,7 @@ pub(crate) enum Node {
     },
 }
 
-/// Reads a stream's topic or a table's rows. Its bounds only save work: the filter above it still applies.
+/// Reads a stream's topic or a table's rows. The bounds only save work: the filter above the scan still applies.
 pub(crate) struct Scan {
     pub(crate) source: Arc<Source>,
     /// For each slot, whether it is decoded.
@@ -74,7 +74,7 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    /// Reads these slots of all rows.
+    /// Returns a scan of all rows that decodes only the given slots.
     pub(crate) fn of_slots(source: Arc<Source>, slots: &[usize]) -> Self {
         let mut used =
             vec![false; crate::ksql::streaming_query::Columns::of(&source, &source.name).1.0.len()];
@@ -85,13 +85,14 @@ impl Scan {
 
 pub(crate) const UNBOUNDED: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
-/// Returns the results of the aggregates, the window's bounds if any, and the groups.
+/// A GROUP BY or a global aggregate. Each output row has the results of the aggregates, the window's bounds if any,
+/// and the groups.
 pub(crate) struct Aggregation {
     pub(crate) groups: Vec<Expression>,
     pub(crate) totals: Totals,
-    /// With the slot of ROWTIME.
+    /// The window, and the slot of ROWTIME.
     pub(crate) window: Option<(WindowKind, usize)>,
-    /// There is no GROUP BY.
+    /// Whether the query has no GROUP BY.
     pub(crate) is_global: bool,
 }
 
@@ -108,7 +109,7 @@ pub(crate) enum WindowFunction {
     Aggregate(Used),
 }
 
-/// Returns the columns of the left side, then those of the right side.
+/// A join. Each output row has the columns of the left side, then those of the right side.
 pub(crate) struct Join {
     pub(crate) left: Plan,
     pub(crate) right: Plan,
@@ -186,7 +187,7 @@ impl Plan {
             .collect()
     }
 
-    /// Whether its first source is a stream.
+    /// Whether the plan's first source is a stream.
     pub(crate) fn reads_stream(&self) -> bool {
         self.scans().first().is_some_and(|scan| scan.source.kind == Kind::Stream)
     }

@@ -21,21 +21,28 @@ use crate::processing_errors::Problems;
 use crate::record_formats::json_column_inference;
 use crate::record_formats::{Codec, prefixed};
 
-/// A codec, the columns to build, and the buffer for them.
-struct Half(Box<dyn Codec>, Vec<bool>, Vec<Value>);
+/// Decodes either the keys or the values of records.
+struct PartDecoder {
+    codec: Box<dyn Codec>,
+    /// For each column, whether it is built.
+    used: Vec<bool>,
+    /// The decoded columns. The buffer is reused from record to record.
+    buffer: Vec<Value>,
+}
 
+/// Decodes the records of one scan into rows.
 pub(crate) struct Decoder {
     source: Arc<Source>,
     columns: Columns,
-    key: Half,
+    key: PartDecoder,
     windowed_key: Option<SerdeRef<Key>>,
-    value: Half,
+    value: PartDecoder,
     omissions: Option<Omissions>,
     time: Option<TimeOf>,
     timestamps: RangeInclusive<i64>,
-    /// The width of the rows, if only columns of the record's value are used. The others then stay null.
+    /// The width of the rows, if the query uses only columns of the record's value. The other columns then stay null.
     width_if_plain: Option<usize>,
-    /// Makes a value of the microseconds of a timestamp. Without it, they are cut.
+    /// Builds a value from the microseconds of a timestamp. If `None`, timestamps are truncated to milliseconds.
     exact_timestamp: Option<fn(i64) -> Value>,
 }
 
@@ -43,7 +50,7 @@ impl Decoder {
     pub(crate) fn new(scan: &Scan) -> Result<Self> {
         let source = scan.source.clone();
         let (columns, scope, _) = Columns::of(&source, &source.name);
-        let half = |is_key: bool| -> Result<Half> {
+        let part_decoder = |is_key: bool| -> Result<PartDecoder> {
             let (part, role) = if is_key { (Part::Key, Role::Key) } else { (Part::Value, Role::Value) };
             let slots = scope.0.iter().zip(&scan.used).filter(|(slot, _)| slot.part == part);
             let own = source.schema.0.iter().filter(|column| (column.role == Role::Key) == is_key);
@@ -52,8 +59,9 @@ impl Decoder {
                 .zip(own)
                 .filter(|(_, column)| column.role == role)
                 .map(|((slot, is_used), _)| *is_used || is_time(&slot.name));
-            Ok(Half(source.codec(is_key)?, used.collect(), Vec::new()))
+            Ok(PartDecoder { codec: source.codec(is_key)?, used: used.collect(), buffer: Vec::new() })
         };
+
         let is_plain =
             scope.0.iter().zip(&scan.used).all(|(slot, is_used)| !is_used || slot.part == Part::Value)
                 && source.schema.0.iter().all(|column| matches!(column.role, Role::Key | Role::Value));
@@ -61,9 +69,9 @@ impl Decoder {
             width_if_plain: is_plain.then_some(scope.0.len()),
             omissions: Omissions::of(&source, &scan.used),
             exact_timestamp: None,
-            key: half(true)?,
+            key: part_decoder(true)?,
             windowed_key: source.windowing.map(|_| key_serde(&source, None)).transpose()?,
-            value: half(false)?,
+            value: part_decoder(false)?,
             time: source.timestamp.as_ref().map(|column| TimeOf::new(column, &source.schema)).transpose()?,
             timestamps: scan.timestamps.clone(),
             columns,
@@ -76,6 +84,7 @@ impl Decoder {
         Ok(Self { exact_timestamp: Some(exact_timestamp), ..Self::new(scan)? })
     }
 
+    /// Like [`Self::for_standard_sql`], but warns of omitted fields only inside the view's columns.
     pub(crate) fn for_view(scan: &Scan, exact_timestamp: fn(i64) -> Value) -> Result<Self> {
         let decoder = Self::for_standard_sql(scan, exact_timestamp)?;
         Ok(Self { omissions: decoder.omissions.and_then(Omissions::within_columns), ..decoder })
@@ -90,7 +99,7 @@ impl Decoder {
             problems.add_unreadable(&self.source.topic, reason.into());
             return Ok(None);
         }
-        Ok(Some(&self.value.2))
+        Ok(Some(&self.value.buffer))
     }
 
     /// Returns the row, or where and why the record is unreadable.
@@ -100,9 +109,10 @@ impl Decoder {
         self.report_losses(loss, record);
         let Place { partition, offset, .. } = record.place;
         let topic = &self.source.topic;
-        if read.is_ok() && has_placeholder(&self.value.2) {
+        if read.is_ok() && has_placeholder(&self.value.buffer) {
             report_placeholder(topic, record);
         }
+
         if self.source.is_sampled()
             && let Some(reason) = json_column_inference::misfit(&self.source, record.value, read.is_err())
         {
@@ -114,17 +124,19 @@ impl Decoder {
         if let Some(omissions) = &self.omissions {
             omissions.check_json(record);
         }
+
         Ok(read
-            .map(|()| &self.value.2[..])
+            .map(|()| &self.value.buffer[..])
             .map_err(|error| CodecError::new(format!("{topic}-{partition} offset {offset}: {error}"))))
     }
 
-    /// Returns the worst loss in the used columns, after it has restored their microseconds.
+    /// Restores the microseconds of the used timestamp columns, and returns the worst loss that remains in any used
+    /// column.
     #[cold]
     fn remaining_loss(&mut self, noted: Loss, record: &RawRecord<'_>) -> Option<Loss> {
-        let Half(_, used, row) = &mut self.value;
+        let PartDecoder { used, buffer: row, .. } = &mut self.value;
         let in_value = used_loss(&self.source, used, record.value, noted, |slot, micros| {
-            // The decoder of columns has no row here, and has kept them itself.
+            // The column decoder builds no row here, and has kept the microseconds itself.
             if let (Some(exact), Some(value @ Value::Timestamp(_))) =
                 (self.exact_timestamp, row.get_mut(slot))
             {
@@ -132,7 +144,8 @@ impl Decoder {
             }
             self.exact_timestamp.is_some()
         });
-        let Half(codec, used, _) = &self.key;
+
+        let PartDecoder { codec, used, .. } = &self.key;
         let Some(key) = record.key.filter(|_| used.contains(&true)) else { return in_value };
         let key = key
             .slice(..key.len().saturating_sub(crate::ksql::catalog::Windowing::bytes(self.source.windowing)));
@@ -156,7 +169,7 @@ impl Decoder {
             ));
         }
         if let Some(omissions) = &mut self.omissions {
-            omissions.check_key_and_schema(record, &*self.value.0);
+            omissions.check_key_and_schema(record, &*self.value.codec);
         }
     }
 
@@ -171,6 +184,7 @@ impl Decoder {
         Some(values)
     }
 
+    /// Decodes a record, and leaves the complete row in the value's buffer.
     fn read(&mut self, record: &RawRecord<'_>) -> Result<(), BoxError> {
         let header = record.place.key_id_header();
         let key = match (record.key, &self.windowed_key, &mut self.key) {
@@ -178,32 +192,37 @@ impl Decoder {
             (Some(bytes), Some(keys), _) => {
                 Some(keys.deserialize_with_schema_id(&self.source.topic, bytes, header)?)
             }
-            (Some(bytes), None, Half(codec, used, columns)) => {
+            (Some(bytes), None, PartDecoder { codec, used, buffer: columns }) => {
                 let bytes = prefixed(&**codec, bytes, header)?;
                 codec.read_used(&bytes, used, columns)?;
                 Some(Key::of(std::mem::take(columns)))
             }
         };
-        let Half(codec, used, values) = &mut self.value;
+
+        let PartDecoder { codec, used, buffer: values } = &mut self.value;
         if self.width_if_plain.is_none() {
             values.clear();
         }
         let value = prefixed(&**codec, record.value, record.place.value_id_header())?;
         codec.read_used(&value, used, values)?;
+
         let row = Row(std::mem::take(values));
         let timestamp =
             self.time.as_ref().map_or(record.place.timestamp, |time| time.find(key.as_ref(), Some(&row)));
         if timestamp < 0 && self.time.is_some() {
             return Err("the TIMESTAMP column is null, negative or unreadable".into());
         }
+
         *values = row.0;
         match self.width_if_plain {
             Some(width) if values.len() == width => {}
             Some(width) => values.resize(width, Value::Null),
             None => self.columns.complete(values, key.as_ref(), &Place { timestamp, ..record.place }),
         }
+
+        // The key's buffer is handed back for the next record.
         if let Some(key) = key {
-            self.key.2 = key.columns;
+            self.key.buffer = key.columns;
         }
         Ok(())
     }

@@ -27,18 +27,19 @@ use crate::settings::property_validation::SKIP_UNDECODABLE;
 /// The slots between those of the value and of the key: the timestamp, the partition and the offset.
 const PLACE_SLOTS: usize = 3;
 
-/// The members of one record. They are appended only when all of it has been read.
+/// The members of one JSON record. The members are appended to the batch only after the whole record has been read.
 struct Cells {
     columns: Vec<Field>,
     matches: Vec<Match>,
     cells: Vec<Cell>,
     used: Vec<bool>,
     is_sampled: bool,
-    /// The row decoder reports the fields that inferred columns lack.
+    /// Whether fields that the inferred columns lack must be reported. Only the row decoder reports such fields.
     reports_omissions: bool,
 }
 
-/// Reads `"2026-05-04"` as days since 1970. Other years than 1901 to 2099, of which each fourth is a leap year, are left to the calendar.
+/// Reads `"2026-05-04"` as days since 1970. Returns `None` outside the years 1901 to 2099, in which every fourth year
+/// is a leap year; the general date parser handles the other years.
 #[inline(always)]
 fn read_date(text: &[u8]) -> Option<i64> {
     const MONTH_STARTS: [i64; 13] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334, 365];
@@ -51,6 +52,7 @@ fn read_date(text: &[u8]) -> Option<i64> {
     else {
         return None;
     };
+
     let start = |month: i64| MONTH_STARTS[month as usize - 1] + i64::from((year % 4 == 0) & (month > 2));
     (start(month) + day <= start(month + 1))
         .then_some((year - 1970) * 365 + ((year - 1969) >> 2) + start(month) + day - 1)
@@ -78,6 +80,8 @@ impl Members for Cells {
             return Some(());
         }
         self.matches[index] = found;
+
+        // Returning `None` leaves the whole record to the row decoder.
         let cell = &mut self.cells[index];
         match (token, &self.columns[index].kind) {
             (Token::Text, SqlType::String) => cell.set_text(range.start + 1..range.end - 1),
@@ -135,6 +139,7 @@ struct DirectDecoder {
 }
 
 impl DirectDecoder {
+    /// Returns `None` if the source's format or columns need the row decoder for every record.
     fn new(scan: &Scan) -> Result<Option<Self>> {
         let (source, columns) = (&scan.source, scan.source.schema.values());
         let count = columns.len();
@@ -143,6 +148,7 @@ impl DirectDecoder {
             && source.windowing.is_none()
             && source.timestamp.is_none()
             && source.schema.0.iter().all(|column| matches!(column.role, Role::Key | Role::Value));
+
         let value = match source.value.format {
             Format::Json if is_plain => {
                 let (matches, cells) = (vec![Match::None; count], vec![Cell::NULL; count]);
@@ -186,11 +192,13 @@ impl DirectDecoder {
                 (&*row.text, &row.cells, &[][..])
             }
         };
+
         self.key.clear();
         if let Some(key) = record.key {
             let key = prefixed(&*self.key_codec, key, record.place.key_id_header()).ok()?;
             self.key_codec.read_used(&key, &used[cells.len() + PLACE_SLOTS..], &mut self.key).ok()?;
         }
+
         for (column, slot) in rows.row(size(record)).iter_mut().zip(slots) {
             match cells.get(*slot) {
                 Some(_) if matches.get(*slot) == Some(&Match::None) => column.push(&Value::Null),
@@ -220,13 +228,14 @@ fn size(record: &RawRecord<'_>) -> usize {
     crate::server::throttle::record_size(record.key, Some(record.value))
 }
 
+/// Appends the records of one scan to a batch, directly where possible and otherwise through rows.
 pub(crate) struct ColumnDecoder<'a> {
     scan: &'a Scan,
     /// The slot of each column.
     slots: &'a [usize],
     direct: Option<DirectDecoder>,
     rows: Decoder,
-    /// Counts undecodable records. Without it they are errors.
+    /// Counts the undecodable records that are skipped. If `None`, an undecodable record fails the query.
     skipped: Option<&'a Problems>,
 }
 
@@ -245,6 +254,7 @@ impl<'a> ColumnDecoder<'a> {
         if !self.scan.timestamps.contains(&record.place.timestamp) {
             return Ok(());
         }
+
         if let Some(direct) = &mut self.direct
             && let (Some(()), loss) =
                 Loss::during(|| direct.append(record, &self.scan.used, self.slots, rows))
@@ -252,6 +262,7 @@ impl<'a> ColumnDecoder<'a> {
             self.rows.report_losses(loss, record);
             return Ok(());
         }
+
         match (self.rows.try_decode(record)?, self.skipped) {
             (Ok(row), _) => append_row(row, self.slots, size(record), rows),
             (Err(reason), Some(skipped)) => skipped.add_unreadable(&self.scan.source.topic, reason.into()),

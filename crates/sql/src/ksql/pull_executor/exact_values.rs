@@ -1,4 +1,5 @@
-//! Keeps the microseconds of JSON for standard SQL, and warns only of the values that a query uses.
+//! Keeps the microseconds of JSON timestamps for standard SQL, and limits warnings about lossy values to the columns
+//! that a query uses.
 
 use formats::captured::PLACEHOLDER;
 use formats::codec::json::{members, read_value};
@@ -11,6 +12,7 @@ use crate::data::value::Value;
 use crate::ksql::catalog::Source;
 use crate::record_formats::Format;
 
+/// Warns that a change event holds a placeholder instead of a large column value.
 pub(super) fn report_placeholder(topic: &str, record: &RawRecord<'_>) {
     crate::expression::problem(format!(
         "a large value is missing from a captured UPDATE at {topic}-{} offset {}: give its table REPLICA IDENTITY FULL",
@@ -30,7 +32,8 @@ pub(super) fn read_micros(raw: &str) -> Option<i64> {
     millis.checked_mul(1000)?.checked_add((nanos + 500) / 1000)
 }
 
-/// Reads the used members of a JSON value again, after its decoder has noted a loss in any. Returns the worst of theirs.
+/// Reads the used members of a JSON value again, after its decoder has noted a loss in some member. Returns the worst
+/// loss among the used members.
 /// `keep_micros` gets the slot and the microseconds of a timestamp, and returns whether it has kept them.
 pub(super) fn used_loss(
     source: &Source,
@@ -45,14 +48,15 @@ pub(super) fn used_loss(
         text = text
             .and_then(|text| Some(members(text).ok()?.into_iter().find(|(name, _)| name == field)?.1.get()));
     }
-    let Some(Ok(all)) = text.map(members) else { return Some(noted) };
+    let Some(Ok(object)) = text.map(members) else { return Some(noted) };
+
     let slots = source.schema.0.iter().filter(|column| column.role != Role::Key).enumerate();
     let columns = slots.filter(|(_, column)| column.role == Role::Value).zip(used);
     let mut worst = None;
     for ((slot, column), _) in columns.filter(|(_, is_used)| **is_used) {
-        let exact = all.iter().rfind(|(name, _)| *name == column.name);
-        let member =
-            exact.or_else(|| all.iter().rfind(|(name, _)| name.to_uppercase() == column.name.to_uppercase()));
+        let exact = object.iter().rfind(|(name, _)| *name == column.name);
+        let member = exact
+            .or_else(|| object.iter().rfind(|(name, _)| name.to_uppercase() == column.name.to_uppercase()));
         let Some((_, raw)) = member else { continue };
         if column.kind != SqlType::Timestamp
             || !read_micros(raw.get()).is_some_and(|micros| keep_micros(slot, micros))

@@ -24,7 +24,7 @@ impl From<standard_sql::Error> for Stop {
     }
 }
 
-/// The DataFusion operators of one query. The first step of the plan that keeps rows creates them.
+/// The DataFusion operators of one query, which are created when the first step of the plan needs to keep rows.
 #[derive(Default)]
 pub(super) struct LazyOperators(OnceLock<standard_sql::Result<Operators>>);
 
@@ -42,6 +42,7 @@ pub(crate) fn check_supported(_: &Plan) -> Result<()> {
     Ok(())
 }
 
+/// Runs an operator that keeps rows, and passes its result to `sink`.
 pub(super) fn run<'a>(context: &'a Context<'a>, plan: &'a Plan, sink: Sink<'_>) -> Outcome {
     match &*plan.node {
         Node::Aggregate(input, aggregation) => match aggregation.window {
@@ -93,7 +94,7 @@ fn take_value(bytes: &mut &[u8]) -> Result<Value> {
     codec::take(bytes).map_err(|error| Error::server(format!("A spilled row is corrupt: {error}")))
 }
 
-/// Appends the values to `row`.
+/// Decodes all values in `bytes`, and appends them to `row`.
 fn read_row(mut bytes: &[u8], row: &mut Vec<Value>) -> Result<()> {
     while !bytes.is_empty() {
         row.push(take_value(&mut bytes)?);

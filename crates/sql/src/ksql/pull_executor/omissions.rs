@@ -17,7 +17,7 @@ pub(super) struct Omissions {
     format: Format,
     columns: Vec<Field>,
     used: Vec<bool>,
-    /// The query reads whole rows, and no sampled record had a key.
+    /// Whether record keys are left out: the query reads whole rows, and no sampled record had a key.
     misses_keys: bool,
     checked_schemas: BTreeSet<SchemaId>,
 }
@@ -38,10 +38,11 @@ impl Omissions {
         })
     }
 
-    /// For a view, whose columns are fixed: only a new field inside one of them changes a result.
+    /// Restricts the warnings for a view, whose columns are fixed: only a new field inside one of the columns changes
+    /// a result.
     pub(super) fn within_columns(mut self) -> Option<Self> {
         let has_nested = has_nested(&self.columns, &self.used);
-        // It stands for the columns that are yet to come.
+        // An extra unused entry stands for all top-level fields that are not columns, so that they are not reported.
         self.used.push(false);
         has_nested.then_some(Self { misses_keys: false, ..self })
     }
@@ -53,7 +54,8 @@ impl Omissions {
         ));
     }
 
-    /// A writer schema is reported once.
+    /// Warns of an omitted key, and of an omitted field of an Avro or Protobuf schema. Each writer schema is checked
+    /// only once.
     pub(super) fn check_key_and_schema(&mut self, record: &RawRecord<'_>, codec: &dyn Codec) {
         if self.misses_keys && record.key.is_some() {
             self.report("the key", record);
@@ -92,7 +94,8 @@ fn has_nested(columns: &[Field], used: &[bool]) -> bool {
     columns.iter().zip(used).any(|(column, is_used)| *is_used && is_nested(&column.kind))
 }
 
-/// Fields beyond the end of `used` are used.
+/// Returns the path of the first member of a JSON object that `fields` lack. Fields beyond the end of `used` count as
+/// used.
 fn omitted_member(object: &str, fields: &[Field], used: &[bool]) -> Option<String> {
     members(object).ok()?.into_iter().enumerate().find_map(|(position, (name, value))| {
         let mut places = (position..fields.len()).chain(0..position.min(fields.len()));
@@ -109,7 +112,7 @@ fn omitted_member(object: &str, fields: &[Field], used: &[bool]) -> Option<Strin
 fn omitted_part(raw: &str, kind: &SqlType) -> Option<String> {
     match kind {
         SqlType::Array(item) if is_nested(item) => {
-            items(raw).into_iter().find_map(|one| omitted_part(one.get(), item))
+            items(raw).into_iter().find_map(|element| omitted_part(element.get(), item))
         }
         SqlType::Struct(fields) => omitted_member(raw, fields, &[]),
         _ => None,

@@ -15,7 +15,7 @@ use crate::syntax::statement::Kind;
 
 pub(super) enum Stage {
     Filter(Vec<Compiled>),
-    /// With the buffer for its row.
+    /// The expressions, and the reused buffer for the projected row.
     Project(Vec<Compiled>, Vec<Value>),
     Explode(Arc<Explode>),
     Limit {
@@ -33,7 +33,7 @@ pub(super) fn compile_all<'a>(
 }
 
 impl Stage {
-    /// Returns `None` for other operators.
+    /// Returns the stage for the plan's top operator, or `None` if that operator does not work row by row.
     pub(super) fn of(plan: &Plan) -> Result<Option<Self>> {
         Ok(Some(match &*plan.node {
             Node::Filter(input, conditions) => Self::Filter(compile_all(conditions, input)?),
@@ -49,7 +49,7 @@ impl Stage {
     }
 }
 
-/// Runs inside [`Budget::run`].
+/// Passes one row through the stages to `sink`. The caller must be inside [`Budget::run`].
 pub(super) fn feed(stages: &mut [Stage], row: &[Value], sink: Sink<'_>) -> Outcome {
     budget::check()?;
     let Some((stage, rest)) = stages.split_first_mut() else { return sink(row) };
@@ -64,7 +64,7 @@ pub(super) fn feed(stages: &mut [Stage], row: &[Value], sink: Sink<'_>) -> Outco
             feed(rest, buffer, sink)
         }
         Stage::Explode(explode) => {
-            // A nested run ignores its own limit.
+            // A nested `Budget::run` ignores its own limit, so the default budget will do.
             explode.rows(row).try_for_each(|row| Budget::default().run(|| feed(rest, &row.0, sink))?)
         }
         Stage::Limit { left: 0, .. } => Err(Stop::Done),
@@ -86,7 +86,7 @@ pub(crate) struct RowByRow {
 }
 
 impl RowByRow {
-    /// Returns `None` for any other plan.
+    /// Returns `None` if the plan does more than filter, project and limit a stream.
     pub(crate) fn of(plan: &Plan) -> Result<Option<Self>> {
         match &*plan.node {
             Node::Scan(scan) if scan.source.kind == Kind::Stream => {
@@ -117,7 +117,8 @@ impl RowByRow {
             result = Some(row.to_vec());
             Ok(())
         };
-        // Apart from the budget only a LIMIT can stop it, which `is_done` shows.
+
+        // Apart from the budget, only a LIMIT can stop the stages, and `is_done` reports that.
         if let Err(exceeded) = budget.run(|| feed(&mut self.stages, row, &mut sink)) {
             problems.add(exceeded.into());
         }

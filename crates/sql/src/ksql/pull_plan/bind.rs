@@ -26,15 +26,16 @@ const WINDOW_FUNCTIONS_MAX: usize = 100;
 /// The most hopping windows that contain one record.
 const OVERLAP_MAX: i64 = 100_000;
 
-/// The queries of the enclosing WITH clauses. Each sees those before it.
+/// The named queries of the enclosing WITH clauses. Each query can refer to the queries before it.
 type Named<'a> = [&'a (String, Query)];
 
 struct Binder<'a> {
     catalog: &'a Catalog,
     properties: &'a Properties,
     visible: Visible<'a>,
+    /// How many sources and subqueries have been bound so far.
     relations: usize,
-    /// Within a query that joins, groups or sorts, which may load a table that is not queryable.
+    /// True within a query that joins, groups or sorts. Such a query may load a table that is not queryable.
     loads_tables: bool,
 }
 
@@ -48,11 +49,13 @@ pub(crate) fn bind(
 }
 
 impl Binder<'_> {
+    /// Binds the clauses of a SELECT in the order in which SQL evaluates them.
     fn select(&mut self, query: &Query, named: &Named<'_>) -> Result<(Plan, Schema)> {
         let is_grouped = query.group_by.is_some() || has_aggregates(query);
         self.check_clauses(query, is_grouped)?;
         let mut plan = self.joined(query, &named.iter().copied().chain(&query.named).collect::<Vec<_>>())?;
         let reads_stream = plan.reads_stream();
+
         // The position of a table's row changes with every update.
         let hides_position = query.emit.is_none() && query.joins.is_empty();
         if let Some(condition) = &query.filter {
@@ -62,11 +65,15 @@ impl Binder<'_> {
             }
             plan = plan.then(|input| Node::Filter(input, condition.conjuncts()));
         }
+
         let mut select = query.select.clone();
         if !is_grouped && let Some(explode) = explode::extract(&plan.scope, &mut select, self.catalog)? {
             let scope = explode.scope.clone();
             plan = Plan::new(Node::Explode(plan, Arc::new(explode)), scope);
         }
+
+        // The keys of ORDER BY that are not selected become extra items after the first `count`. `arrange` drops them
+        // again.
         let mut scope = plan.scope.clone();
         add_window_bounds(&mut scope, query);
         let mut items = items(&scope, None, &select, self.catalog, true, true)?;
@@ -80,6 +87,7 @@ impl Binder<'_> {
         } else if hides_position && !reads_stream {
             items.iter().try_for_each(|item| check_no_position(&scope, &item.value, "SELECT"))?;
         }
+
         let role = |item: &Item| match item.value {
             Expression::Slot(slot) if is_grouped && plan.scope.0[slot].part == Part::Key => Role::Key,
             Expression::Slot(slot) if !is_grouped && !reads_stream => {
@@ -89,6 +97,7 @@ impl Binder<'_> {
             _ => Role::Value,
         };
         let roles: Vec<Role> = items.iter().take(count).map(role).collect();
+
         let plan = project(self.window_functions(plan, &mut items)?, items)?;
         let column =
             |(slot, role): (&Slot, Role)| Column { name: slot.name.clone(), kind: slot.kind.clone(), role };
@@ -117,7 +126,7 @@ impl Binder<'_> {
         Ok(())
     }
 
-    /// The FROM clause with its joins.
+    /// Binds the FROM clause with its joins.
     fn joined(&mut self, query: &Query, named: &Named<'_>) -> Result<Plan> {
         let outer = self.loads_tables;
         self.loads_tables |= !query.joins.is_empty()
@@ -141,6 +150,7 @@ impl Binder<'_> {
                 "The query reads more than {RELATIONS_MAX} sources and subqueries."
             )));
         }
+
         let (mut plan, name) = match &relation.from {
             From::Nothing => return Ok(Plan::new(Node::Values(vec![Vec::new()]), Scope::default())),
             From::Catalog(name) => (
@@ -154,6 +164,7 @@ impl Binder<'_> {
                 None => (self.scan(name).map_err(|error| error.at(relation.at.0))?, &**name),
             },
         };
+
         let alias = relation.alias.as_deref().unwrap_or(name);
         plan.scope.0.iter_mut().for_each(|slot| slot.source = Some(alias.to_owned()));
         Ok(plan)
@@ -168,6 +179,7 @@ impl Binder<'_> {
                 quoted(name)
             )));
         }
+
         let (_, scope, _) = Columns::of(&source, name);
         let used = vec![true; scope.0.len()];
         let scan = Scan {
@@ -193,7 +205,8 @@ impl Binder<'_> {
         Ok(Plan::new(Node::Join(Join { left, right, kind: join.kind, keys: Vec::new(), conditions }), scope))
     }
 
-    /// Returns the item that each key of ORDER BY sorts by, and appends those that are not selected.
+    /// Returns the index in `items` that each key of ORDER BY sorts by. Keys that are not selected are appended to
+    /// `items`.
     fn sort_keys(&self, query: &Query, scope: &Scope, items: &mut Vec<Item>) -> Result<Vec<(usize, Order)>> {
         let (count, mut keys) = (items.len(), Vec::new());
         for key in &query.order_by {
@@ -220,6 +233,7 @@ impl Binder<'_> {
             };
             keys.push((place, key.order));
         }
+
         if query.is_distinct && items.len() > count {
             return Err(Error::statement(
                 "With SELECT DISTINCT, ORDER BY expressions must be in the SELECT list.",
@@ -228,7 +242,7 @@ impl Binder<'_> {
         Ok(keys)
     }
 
-    /// `scope` is that of `input`, with the bounds of the window.
+    /// Adds the aggregation and HAVING. `scope` is the scope of `input` plus the bounds of the window.
     fn aggregate(
         &self,
         input: Plan,
@@ -242,6 +256,7 @@ impl Binder<'_> {
             .as_ref()
             .map(|all| all.iter().map(|group| selected_group(group, query, scope).clone()).collect());
         let query = Query { group_by, ..query.clone() };
+
         let Grouping { groups, totals, having, items, scope: output, .. } =
             Grouping::of(scope, items, &query, self.catalog, self.properties, true, Input::Batch)?;
         let aggregation = Aggregation { groups, totals, window, is_global: query.group_by.is_none() };
@@ -252,7 +267,8 @@ impl Binder<'_> {
         })
     }
 
-    /// Adds an operator for each window function, and replaces it by its slot in `items`.
+    /// Adds an operator for each distinct window function call, and replaces each call in `items` by the slot of its
+    /// result.
     fn window_functions(&self, mut plan: Plan, items: &mut [Item]) -> Result<Plan> {
         let (mut calls, width): (Vec<Box<Over>>, _) = (Vec::new(), plan.scope.0.len());
         for item in
@@ -266,10 +282,13 @@ impl Binder<'_> {
                         "A SELECT can have {WINDOW_FUNCTIONS_MAX} window functions."
                     )));
                 }
-                calls.extend((place == calls.len()).then(|| over.clone()));
+                if place == calls.len() {
+                    calls.push(over.clone());
+                }
                 Ok(Some(Expression::Slot(width + place)))
             })?;
         }
+
         for over in calls {
             let (function, kind) =
                 self.window_function(&over, &plan.scope).map_err(|error| error.at(over.at.0))?;
@@ -286,6 +305,7 @@ impl Binder<'_> {
             .into_iter()
             .skip(over.arguments.len())
             .try_for_each(|part| compile(part, kinds).map(drop))?;
+
         let kind_of = |value| compile(value, kinds)?.kind.ok_or_else(untyped_null);
         Ok(match (&*over.name, &over.arguments[..]) {
             ("ROW_NUMBER", []) => (WindowFunction::RowNumber, SqlType::Bigint),
@@ -383,6 +403,7 @@ fn row_time(scope: &Scope, clause: &str) -> Result<usize> {
     })
 }
 
+/// Validates a window, and returns it with the slot of ROWTIME.
 fn check_window(kind: WindowKind, input: &Plan) -> Result<(WindowKind, usize)> {
     if !input.reads_stream() {
         return Err(Error::statement("WINDOW clause is only supported for streams"));
@@ -402,6 +423,7 @@ fn check_window(kind: WindowKind, input: &Plan) -> Result<(WindowKind, usize)> {
     Ok((kind, row_time(&input.scope, "WINDOW")?))
 }
 
+/// Refuses an expression that reads ROWPARTITION or ROWOFFSET.
 fn check_no_position(scope: &Scope, value: &Expression, clause: &str) -> Result<()> {
     let mut slots = value.slots().into_iter().map(|slot| &scope.0[slot]);
     match slots

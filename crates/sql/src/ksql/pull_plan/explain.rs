@@ -9,8 +9,10 @@ use crate::syntax::expression::Expression;
 
 impl Plan {
     pub(crate) fn outline(&self) -> Step {
-        let shown =
-            |scope: &Scope, all: &[Expression]| all.iter().map(|one| scope.shown(one)).collect::<Vec<_>>();
+        let shown = |scope: &Scope, all: &[Expression]| {
+            all.iter().map(|expression| scope.shown(expression)).collect::<Vec<_>>()
+        };
+
         let (operator, detail) = match &*self.node {
             Node::Scan(scan) => {
                 (if scan.keys.is_some() { "Lookup" } else { "Scan" }, describe_scan(scan, &self.scope))
@@ -22,10 +24,12 @@ impl Plan {
                 ("Project", used.map(|(slot, _)| &*slot.name).collect::<Vec<_>>().join(", "))
             }
             Node::Explode(_, explode) => ("Explode", explode.shown.clone()),
-            Node::Aggregate(input, own) => {
-                let calls: Vec<_> = own.totals.0.iter().map(|used| input.scope.shown(&used.call)).collect();
-                let groups = if own.is_global { Vec::new() } else { shown(&input.scope, &own.groups) };
-                ("Aggregate", aggregation(&calls, &groups, own.window.map(|(kind, _)| kind)))
+            Node::Aggregate(input, aggregate) => {
+                let calls: Vec<_> =
+                    aggregate.totals.0.iter().map(|used| input.scope.shown(&used.call)).collect();
+                let groups =
+                    if aggregate.is_global { Vec::new() } else { shown(&input.scope, &aggregate.groups) };
+                ("Aggregate", aggregation(&calls, &groups, aggregate.window.map(|(kind, _)| kind)))
             }
             Node::Over(input, over, _) => ("Window", input.scope.shown(&Expression::Over(over.clone()))),
             Node::Join(join) => {
@@ -68,11 +72,10 @@ fn describe_scan(scan: &Scan, scope: &Scope) -> String {
         .map(|(slot, _)| &*slot.name)
         .collect();
     let mut parts = vec![format!("{} {} ({})", scan.source.kind.word(), scan.source.name, used.join(", "))];
-    parts.extend(
-        scan.keys
-            .as_ref()
-            .map(|keys| format!("{} key{}", keys.len(), if keys.len() == 1 { "" } else { "s" })),
-    );
+    if let Some(keys) = &scan.keys {
+        parts.push(format!("{} key{}", keys.len(), if keys.len() == 1 { "" } else { "s" }));
+    }
+
     let describe = |name: &str, range: &RangeInclusive<i64>| match (*range.start(), *range.end()) {
         (start, i64::MAX) => format!("{name} from {start}"),
         (i64::MIN, end) => format!("{name} up to {end}"),

@@ -16,6 +16,7 @@ pub(super) fn table(name: &str, catalog: &Catalog, visible: Visible<'_>) -> Resu
     let row = |source: &Source, rest: Vec<Value>| {
         ["ottla", "public", &source.name].map(Value::text).into_iter().chain(rest).collect()
     };
+
     let (names, rows): (&[&str], Vec<Vec<Value>>) = match name {
         "TABLES" => {
             let kind = |source: &Source| {
@@ -45,6 +46,7 @@ pub(super) fn table(name: &str, catalog: &Catalog, visible: Visible<'_>) -> Resu
             )));
         }
     };
+
     let slot = |name: &&str| Slot {
         source: None,
         name: (*name).to_owned(),

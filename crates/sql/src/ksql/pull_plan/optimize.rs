@@ -72,7 +72,7 @@ fn push_down(
         }
         Node::Join(join) => Node::Join(push_into_join(join, &mut conditions, properties)?),
         Node::Distinct(input) => Node::Distinct(below(input, take_movable(&mut conditions, Some))?),
-        // With a `top` there is a limit above, which no condition passes.
+        // A sort with a `top` has a limit above it, and no condition moves through a limit, so this is safe.
         Node::Sort { input, keys, top } => {
             Node::Sort { input: below(input, take_movable(&mut conditions, Some))?, keys, top }
         }
@@ -81,11 +81,14 @@ fn push_down(
             Node::Limit { input: below(input, Vec::new())?, offset, count }
         }
     };
+
+    // The conditions that could not move down become a filter above this operator.
     let plan = Plan::new(node, scope);
     Ok(if conditions.is_empty() { plan } else { plan.then(|input| Node::Filter(input, conditions)) })
 }
 
-/// `above` are the conditions on the join's result; those that cannot move remain in it.
+/// Moves conditions into the sides of a join, and finds its keys. `above` are the conditions on the join's result;
+/// those that cannot move stay in `above`.
 fn push_into_join(mut join: Join, above: &mut Vec<Expression>, properties: &Properties) -> Result<Join> {
     let (width, (preserves_left, preserves_right)) = (join.left.scope.0.len(), join.preserves());
     let (in_left, in_right) =
@@ -94,13 +97,20 @@ fn push_into_join(mut join: Join, above: &mut Vec<Expression>, properties: &Prop
     if join.kind == JoinKind::Inner {
         join.conditions.append(above);
     }
+
     // WHERE may filter a side whose columns are never padded with nulls, and ON a side whose unmatched rows are dropped.
-    left.extend((!preserves_right).then(|| take_movable(above, in_left)).into_iter().flatten());
-    right.extend((!preserves_left).then(|| take_movable(above, in_right)).into_iter().flatten());
-    left.extend((!preserves_left).then(|| take_movable(&mut join.conditions, in_left)).into_iter().flatten());
-    right.extend(
-        (!preserves_right).then(|| take_movable(&mut join.conditions, in_right)).into_iter().flatten(),
-    );
+    if !preserves_right {
+        left.extend(take_movable(above, in_left));
+    }
+    if !preserves_left {
+        right.extend(take_movable(above, in_right));
+        left.extend(take_movable(&mut join.conditions, in_left));
+    }
+    if !preserves_right {
+        right.extend(take_movable(&mut join.conditions, in_right));
+    }
+
+    // An equality between the sides becomes a key. Any other condition stays, but may imply keys.
     for condition in std::mem::take(&mut join.conditions) {
         match join_key(&condition, &join) {
             Some(key) => join.keys.push(key),
@@ -112,6 +122,7 @@ fn push_into_join(mut join: Join, above: &mut Vec<Expression>, properties: &Prop
             }
         }
     }
+
     Ok(Join {
         left: push_down(join.left, left, properties)?,
         right: push_down(join.right, right, properties)?,
@@ -145,6 +156,7 @@ fn join_key(condition: &Expression, join: &Join) -> Option<(Expression, Expressi
         .into_iter()
         .find(|(left, right)| reads_only(left, true) && reads_only(right, false))?;
     let (left, right) = ((**left).clone(), right.map_slots(|slot| slot - width));
+
     let kinds = (
         compile(&left, &join.left.scope.kinds()).ok()?.kind?,
         compile(&right, &join.right.scope.kinds()).ok()?.kind?,
@@ -165,11 +177,13 @@ fn join_key(condition: &Expression, join: &Join) -> Option<(Expression, Expressi
     Some((comparable(left, &kinds.0, &kinds.1)?, comparable(right, &kinds.1, &kinds.0)?))
 }
 
+/// Marks the slots that the expressions read as used.
 fn mark<'a>(used: &mut [bool], expressions: impl IntoIterator<Item = &'a Expression>) {
     expressions.into_iter().flat_map(Expression::slots).for_each(|slot| used[slot] = true);
 }
 
-/// `used` says which of the plan's columns are read above it.
+/// Tells each scan which columns to decode, and replaces unused projections by null. `used` says which of the plan's
+/// columns are read by the operators above it.
 fn prune(plan: &mut Plan, mut used: Vec<bool>) {
     let input = match &mut *plan.node {
         Node::Scan(scan) => return scan.used = used,
@@ -223,6 +237,7 @@ fn prune(plan: &mut Plan, mut used: Vec<bool>) {
         }
         Node::Limit { input, .. } => input,
     };
+
     used.truncate(input.scope.0.len());
     prune(input, used);
 }

@@ -16,6 +16,7 @@ impl Plan {
             Node::Join(join) => (&self.scope, join.conditions.iter().collect()),
             _ => (&self.scope, Vec::new()),
         };
+
         let (slots, mut pending) = (scope.kinds(), expressions);
         while let Some(expression) = pending.pop() {
             let parts = expression.parts();
@@ -23,6 +24,7 @@ impl Plan {
                 .iter()
                 .filter_map(|part| if let Expression::Parameter(index) = part { Some(*index) } else { None });
             let parameters: Vec<usize> = parameters.collect();
+
             let kind = match expression {
                 _ if parameters.is_empty() => None,
                 Expression::Cast(_, kind) => Some(kind.clone()),
@@ -35,11 +37,14 @@ impl Plan {
                 }
                 _ => None,
             };
-            parameters
-                .into_iter()
-                .for_each(|index| kinds[index] = kinds[index].take().or_else(|| kind.clone()));
+            for index in parameters {
+                if kinds[index].is_none() {
+                    kinds[index].clone_from(&kind);
+                }
+            }
             pending.extend(parts);
         }
+
         self.inputs().into_iter().for_each(|input| input.infer_parameters(kinds));
     }
 }

@@ -19,6 +19,8 @@ use crate::syntax::statement::Kind;
 /// With more combinations of key values, the table is scanned.
 const COMBINATIONS_MAX: usize = 100_000;
 
+/// Narrows a scan by the conditions above it: a table to certain keys, and a stream to ranges of partitions, offsets
+/// and timestamps.
 pub(super) fn restrict(
     scan: &mut Scan,
     scope: &Scope,
@@ -29,16 +31,19 @@ pub(super) fn restrict(
         scan.keys = whole_keys(scope, conditions)?;
         return if scan.keys.is_none() { check_scan(scope, conditions, properties) } else { Ok(()) };
     }
+
     if conditions.is_empty() {
         return Ok(());
     }
-    let of = |name: &str| {
+    let range_of = |name: &str| {
         let slot = scope.named(None, name)[0];
         conditions.iter().map(|condition| range(slot, condition)).fold(UNBOUNDED, intersection)
     };
-    (scan.partitions, scan.offsets) = (of("ROWPARTITION"), of("ROWOFFSET"));
+    scan.partitions = range_of("ROWPARTITION");
+    scan.offsets = range_of("ROWOFFSET");
+    // With a TIMESTAMP column, ROWTIME is not the timestamp of the record.
     if scan.source.timestamp.is_none() {
-        scan.timestamps = of("ROWTIME");
+        scan.timestamps = range_of("ROWTIME");
     }
     Ok(())
 }
@@ -47,6 +52,7 @@ fn intersection(a: RangeInclusive<i64>, b: RangeInclusive<i64>) -> RangeInclusiv
     *a.start().max(b.start())..=*a.end().min(b.end())
 }
 
+/// Returns the smallest range that contains both ranges.
 fn hull(a: RangeInclusive<i64>, b: RangeInclusive<i64>) -> RangeInclusive<i64> {
     *a.start().min(b.start())..=*a.end().max(b.end())
 }
@@ -73,6 +79,7 @@ fn range(slot: usize, condition: &Expression) -> RangeInclusive<i64> {
             _ => UNBOUNDED,
         }
     };
+
     match condition {
         Expression::Compare(how, a, b) if is_slot(a) => compared(*how, b, false),
         Expression::Compare(how, a, b) if is_slot(b) => compared(*how, a, true),
@@ -99,7 +106,8 @@ fn key_slot(scope: &Scope, expression: &Expression) -> Option<usize> {
     }
 }
 
-/// The keys that a condition allows, as far as it says so by `=`, IN, AND and OR.
+/// Returns the keys that a condition allows through `=`, IN, AND and OR, or `None` if it does not restrict the keys in
+/// this way.
 fn key_bounds(scope: &Scope, condition: &Expression) -> Result<Option<Vec<Bound>>> {
     // A null matches no key.
     let value = |slot: usize, expression: &Expression| -> Result<Option<Bound>> {
@@ -113,20 +121,21 @@ fn key_bounds(scope: &Scope, condition: &Expression) -> Result<Option<Vec<Bound>
         let value = Budget::default().run_constant(expression, || value.evaluate(&[]))?;
         Ok((!value.is_null()).then(|| Bound::from([(slot, value)])))
     };
+
     Ok(match condition {
         Expression::Compare(Comparison::Equal, a, b) => match (key_slot(scope, a), key_slot(scope, b)) {
             (Some(slot), None) if b.slots().is_empty() => Some(Vec::from_iter(value(slot, b)?)),
             (None, Some(slot)) if a.slots().is_empty() => Some(Vec::from_iter(value(slot, a)?)),
             _ => None,
         },
-        Expression::In(one, all) if all.iter().all(|item| item.slots().is_empty()) => {
-            match key_slot(scope, one) {
-                Some(_) if *all == [Expression::Null] => {
+        Expression::In(operand, list) if list.iter().all(|item| item.slots().is_empty()) => {
+            match key_slot(scope, operand) {
+                Some(_) if *list == [Expression::Null] => {
                     return Err(Error::statement("Primary key columns can not be NULL"));
                 }
-                Some(slot) => {
-                    Some(all.iter().filter_map(|item| value(slot, item).transpose()).collect::<Result<_>>()?)
-                }
+                Some(slot) => Some(
+                    list.iter().filter_map(|item| value(slot, item).transpose()).collect::<Result<_>>()?,
+                ),
                 None => None,
             }
         }
@@ -139,19 +148,20 @@ fn key_bounds(scope: &Scope, condition: &Expression) -> Result<Option<Vec<Bound>
     })
 }
 
+/// Combines the key bounds of two conditions that must both hold. `None` allows any key.
 fn both(a: Option<Vec<Bound>>, b: Option<Vec<Bound>>) -> Option<Vec<Bound>> {
     let (Some(first), Some(second)) = (&a, &b) else { return a.or(b) };
     if first.len() * second.len() > COMBINATIONS_MAX {
         return a;
     }
-    let pairs = first.iter().flat_map(|one| second.iter().map(move |other| (one, other)));
-    let agreeing = pairs.filter(|(one, other)| {
-        other.iter().all(|(slot, value)| one.get(slot).is_none_or(|known| known == value))
+    let pairs = first.iter().flat_map(|bound| second.iter().map(move |other| (bound, other)));
+    let agreeing = pairs.filter(|(bound, other)| {
+        other.iter().all(|(slot, value)| bound.get(slot).is_none_or(|known| known == value))
     });
-    Some(agreeing.map(|(one, other)| one.clone().into_iter().chain(other.clone()).collect()).collect())
+    Some(agreeing.map(|(bound, other)| bound.clone().into_iter().chain(other.clone()).collect()).collect())
 }
 
-/// The keys that the conditions name with all their columns, each once.
+/// Returns the distinct keys to look up, or `None` unless the conditions give a value for every key column.
 fn whole_keys(scope: &Scope, conditions: &[Expression]) -> Result<Option<Vec<Vec<Value>>>> {
     let columns = scope.0.iter().filter(|slot| slot.part == Part::Key).count();
     let bounds = conditions
@@ -164,11 +174,13 @@ fn whole_keys(scope: &Scope, conditions: &[Expression]) -> Result<Option<Vec<Vec
     }))
 }
 
-/// Refuses a scan if the properties forbid it. One bound for each key column is a range, not a scan.
+/// Refuses a table scan if the properties forbid it. A query with exactly one bound for each key column is a range
+/// scan, which has a property of its own.
 fn check_scan(scope: &Scope, conditions: &[Expression], properties: &Properties) -> Result<()> {
     if properties.is("ksql.query.pull.table.scan.enabled", true) {
         return Ok(());
     }
+
     let bounded =
         |key: &Expression, other: &Expression| key_slot(scope, key).filter(|_| other.slots().is_empty());
     let bounded = conditions.iter().filter_map(|condition| match condition {
@@ -185,6 +197,7 @@ fn check_scan(scope: &Scope, conditions: &[Expression], properties: &Properties)
     {
         return Ok(());
     }
+
     Err(Error::statement(format!(
         "The query needs a table scan, which ksql.query.pull.table.scan.enabled forbids. Use = or IN for each key column: {}.",
         keys.join(", ")

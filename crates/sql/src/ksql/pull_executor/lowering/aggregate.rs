@@ -28,24 +28,24 @@ const DISTINCT: u8 = 1;
 
 /// How an aggregate's state is kept.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kept {
+enum StateKind {
     FixedSize,
     Growing,
-    /// As entries after its group.
+    /// The distinct values are entries of their own, which sort after the entry of their group.
     Distinct,
 }
 
-fn kept(used: &Used) -> Kept {
+fn state_kind(used: &Used) -> StateKind {
     match (used.name(), &used.result) {
-        ("COUNT_DISTINCT", _) => Kept::Distinct,
+        ("COUNT_DISTINCT", _) => StateKind::Distinct,
         ("COUNT" | "SUM" | "AVG" | "MIN" | "MAX", SqlType::Integer | SqlType::Bigint | SqlType::Double) => {
-            Kept::FixedSize
+            StateKind::FixedSize
         }
-        _ => Kept::Growing,
+        _ => StateKind::Growing,
     }
 }
 
-/// Reports a row that is in no window.
+/// Returns a row's time, or reports that the row is in no window because its time is null or negative.
 pub(super) fn time_of(value: &Value) -> Option<i64> {
     let time = value.as_i64().filter(|time| *time >= 0);
     if time.is_none() {
@@ -54,9 +54,10 @@ pub(super) fn time_of(value: &Value) -> Option<i64> {
     time
 }
 
-/// All aggregate functions of a query as one. Its input is `arguments | group values | window start`, or nothing for a distinct value.
+/// All aggregate functions of a query, combined into one. The input is `arguments | group values | window start`, or
+/// empty for a distinct value.
 struct Functions {
-    calls: Vec<(Used, Kept)>,
+    calls: Vec<(Used, StateKind)>,
     /// The number of values before the states.
     width: usize,
     state_bytes_max: usize,
@@ -64,19 +65,21 @@ struct Functions {
 }
 
 impl Functions {
+    /// Adds one input to the entry of a group, and returns by how many bytes the entry has grown.
     fn update(&self, entry: &mut Box<[Value]>, mut input: &[u8]) -> Result<isize> {
         let (is_new, mut growth) = (entry.is_empty(), 0);
         if is_new {
             let states = self.calls.iter().map(|(used, _)| used.aggregate.initial());
             *entry = std::iter::repeat_n(Value::Null, self.width).chain(states).collect();
         }
-        for ((used, kept), state) in self.calls.iter().zip(&mut entry[self.width..]) {
+
+        for ((used, state_kind), state) in self.calls.iter().zip(&mut entry[self.width..]) {
             let size = |state: &Value| {
-                if *kept == Kept::Growing { memory_size(std::slice::from_ref(state)) } else { 0 }
+                if *state_kind == StateKind::Growing { memory_size(std::slice::from_ref(state)) } else { 0 }
             };
             let before = size(state);
             match used.argument_count() {
-                _ if *kept == Kept::Distinct => {}
+                _ if *state_kind == StateKind::Distinct => {}
                 0 => used.aggregate.update(state, &[]),
                 1 => used.aggregate.update(state, &[take_value(&mut input)?]),
                 count => {
@@ -90,6 +93,7 @@ impl Functions {
             }
             growth += after as isize - before as isize;
         }
+
         if !is_new {
             return Ok(growth);
         }
@@ -113,9 +117,9 @@ impl AggregateFunction for Functions {
 /// Turns the rows of one thread into the entries of its plan.
 struct Partial<'a> {
     plan: Aggregate,
-    calls: &'a [(Used, Kept)],
+    calls: &'a [(Used, StateKind)],
     by: &'a [Compiled],
-    /// Their size and advance, and the slot with the rows' time.
+    /// The size and the advance of the windows, and the slot with the rows' time.
     windows: Option<(i64, i64, usize)>,
     key: Vec<u8>,
     input: Vec<u8>,
@@ -128,14 +132,15 @@ impl Partial<'_> {
         self.key.clear();
         self.input.clear();
         self.distinct.clear();
-        for (index, (used, kept)) in (0..).zip(self.calls) {
+        for (index, (used, state_kind)) in (0..).zip(self.calls) {
             for value in used.arguments(row) {
-                match kept {
-                    Kept::Distinct => self.distinct.extend((!value.is_null()).then_some((index, value))),
+                match state_kind {
+                    StateKind::Distinct => self.distinct.extend((!value.is_null()).then_some((index, value))),
                     _ => codec::put(&mut self.input, &value),
                 }
             }
         }
+
         for group in self.by {
             let value = match group.borrowed(row) {
                 Some(value) => value,
@@ -144,6 +149,7 @@ impl Partial<'_> {
             sort_key::put(&mut self.key, value);
             codec::put(&mut self.input, value);
         }
+
         let Some((size, advance, slot)) = self.windows else { return self.add_to_window(None) };
         let Some(time) = time_of(&row[slot]) else { return Ok(()) };
         let first = (time - size + advance).max(0) / advance;
@@ -157,6 +163,8 @@ impl Partial<'_> {
         let window_length = self.key.len();
         self.key.push(GROUP);
         self.plan.push(&self.key, &self.input)?;
+
+        // Each argument of COUNT_DISTINCT gets an entry whose key sorts right after the group's key.
         for (index, value) in &self.distinct {
             self.key.truncate(window_length);
             self.key.push(DISTINCT);
@@ -164,6 +172,8 @@ impl Partial<'_> {
             sort_key::put(&mut self.key, value);
             self.plan.push(&self.key, &[])?;
         }
+
+        // The buffers are restored, because the row may belong to further windows.
         self.key.truncate(group_length);
         self.input.truncate(input_length);
         Ok(())
@@ -200,11 +210,13 @@ pub(super) fn run<'a>(
     });
     let by = &compile_all(&aggregation.groups, input)?;
     let functions = Arc::new(Functions {
-        calls: aggregation.totals.0.iter().map(|used| (used.clone(), kept(used))).collect(),
+        calls: aggregation.totals.0.iter().map(|used| (used.clone(), state_kind(used))).collect(),
         width: by.len() + 1,
         state_bytes_max: context.memory,
         query_memory: context.resources.memory,
     });
+
+    // Each thread aggregates its own rows into partial states.
     let states = context.in_parallel(input, |pipeline, memory| {
         let plan = Aggregate::new(context.operators()?, functions.clone(), memory);
         let (key, input, distinct) = Default::default();
@@ -214,11 +226,15 @@ pub(super) fn run<'a>(
         context.resources.problems.collect();
         Ok(states)
     })?;
+
     let totals = &aggregation.totals;
     let result = |group: &Group| {
         let bounds = windows.map(|(size, ..)| (group.start, group.start.saturating_add(size)));
         totals.results(&group.values, bounds, &group.states)
     };
+
+    // The partial states are merged in key order. An empty entry is a value of COUNT_DISTINCT, which is counted once
+    // even if it occurs in several partial results.
     let (mut sorted, mut ticker) = (Sort::finish(states)?, context.ticker());
     let (mut current, mut last_distinct) = (None::<Group>, Vec::new());
     while let Some((key, entry)) = sorted.next_entry()? {
@@ -245,6 +261,7 @@ pub(super) fn run<'a>(
         }
         ticker.tick()?;
     }
+
     match current {
         Some(group) => sink(&result(&group)?.0),
         // A global aggregate returns one row even for empty input.

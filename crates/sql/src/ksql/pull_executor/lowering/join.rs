@@ -23,6 +23,7 @@ pub(super) fn run<'a>(context: &'a Context<'a>, join: &'a Join, sink: Sink<'_>) 
         condition,
         context.memory,
     );
+
     let (mut key, mut value, mut joined) = (Vec::new(), Vec::new(), Vec::new());
     let mut emit = |sides: [Option<&[u8]>; 2]| {
         joined.clear();
@@ -34,12 +35,15 @@ pub(super) fn run<'a>(context: &'a Context<'a>, join: &'a Join, sink: Sink<'_>) 
         }
         sink(&joined)
     };
+
+    // The whole right side is pushed first. A row with a null in its key can match nothing.
     context.run(&join.right, &mut |row| match encode(&right_keys, row, &mut key, &mut value) {
         true => Ok(plan.push_right(&key, &value)?),
         false if preserves_right => emit([None, Some(&value)]),
         false => Ok(()),
     })?;
-    // No key of the right side has a null, so such a row stays unmatched.
+
+    // No key pushed for the right side has a null, so a left row with a null in its key stays unmatched.
     context.run(
         &join.left,
         &mut |row| match encode(&left_keys, row, &mut key, &mut value) || preserves_left {
@@ -50,7 +54,7 @@ pub(super) fn run<'a>(context: &'a Context<'a>, join: &'a Join, sink: Sink<'_>) 
     plan.finish(&mut emit)
 }
 
-/// Returns false if a part of the key is null.
+/// Encodes a row into `value` and its join key into `key`. Returns false if a part of the key is null.
 fn encode(parts: &[Compiled], row: &[Value], key: &mut Vec<u8>, value: &mut Vec<u8>) -> bool {
     key.clear();
     value.clear();
@@ -61,6 +65,7 @@ fn encode(parts: &[Compiled], row: &[Value], key: &mut Vec<u8>, value: &mut Vec<
     })
 }
 
+/// Compiles the join's conditions other than its keys into a predicate over two encoded rows.
 fn condition(context: &Context<'_>, join: &Join) -> Result<JoinCondition> {
     let kinds = [join.left.scope.kinds(), join.right.scope.kinds()].concat();
     let conditions =
@@ -68,11 +73,12 @@ fn condition(context: &Context<'_>, join: &Join) -> Result<JoinCondition> {
     let resources = context.resources;
     let (budget, problems, is_canceled) =
         (resources.budget, resources.problems.clone(), resources.is_canceled.clone());
+
     let (mut row, width) = (vec![Value::Null; kinds.len()], join.left.scope.0.len());
     let mut decoded = [Vec::new(), Vec::new()];
     let mut holds = move |sides: [&[u8]; 2]| {
         let halves: [_; 2] = row.split_at_mut(width).into();
-        // One side stays the same for all rows with its key.
+        // One side stays the same over many calls, so a side is decoded only when its bytes have changed.
         for ((mut side, last), values) in sides.into_iter().zip(&mut decoded).zip(halves) {
             if side != last {
                 side.clone_into(last);
@@ -81,6 +87,7 @@ fn condition(context: &Context<'_>, join: &Join) -> Result<JoinCondition> {
                 }
             }
         }
+
         let holds = budget.run(|| conditions.iter().all(|condition| condition.holds(&row)))?;
         problems.collect();
         if is_canceled() { Err(canceled()) } else { Ok(holds) }

@@ -13,18 +13,19 @@ use crate::ksql::pull_executor::row_operators::compile_all;
 use crate::ksql::pull_plan::{Aggregation, Plan};
 use crate::ksql::streaming_query::aggregate_calls::Totals;
 
-/// What a session costs besides its states.
+/// The bytes that a session takes in addition to its states.
 const ENTRY_OVERHEAD: usize = 128;
 
 /// The sessions of one group.
 #[derive(Default)]
 struct Sessions {
-    /// By their start: the time of the last row, and the states.
+    /// Maps the start of each session to the time of its last row and its aggregate states.
     all: BTreeMap<i64, (i64, Row)>,
     size: usize,
 }
 
 impl Sessions {
+    /// Adds a row, and merges all sessions that are within `gap` of its time.
     fn add(&mut self, totals: &Totals, gap: i64, time: i64, arguments: &Row) {
         let size = |states: &Row| memory_size(&states.0) + ENTRY_OVERHEAD;
         let (mut start, mut end, mut merged) = (time, time, None);
@@ -39,13 +40,14 @@ impl Sessions {
                 None => states,
             });
         }
+
         let states = totals.add(arguments, merged.unwrap_or_else(|| totals.initial()));
         self.size += size(&states);
         self.all.insert(start, (end, states));
     }
 }
 
-/// `slot` has the rows' time.
+/// Aggregates the input by group and session. `slot` is the slot with the rows' time.
 pub(super) fn run<'a>(
     context: &'a Context<'a>,
     input: &'a Plan,
@@ -54,6 +56,7 @@ pub(super) fn run<'a>(
     sink: Sink<'_>,
 ) -> Outcome {
     let (totals, by) = (&aggregation.totals, compile_all(&aggregation.groups, input)?);
+
     // An entry is `groups | arrival ──► group values | time | arguments`.
     let sorters = context.in_parallel(input, |pipeline, memory| {
         let mut sorter = Sort::new(context.operators()?, memory / 2);
@@ -74,6 +77,8 @@ pub(super) fn run<'a>(
         })?;
         Ok(sorter)
     })?;
+
+    // The rows of a group are now adjacent, so only the sessions of one group are in memory at a time.
     let (mut sorted, mut ticker) = (Sort::finish(sorters)?, context.ticker());
     let (mut group_key, mut group, mut sessions) = (Vec::new(), Key::of(Vec::new()), Sessions::default());
     let mut sequence_number = 0;
@@ -83,12 +88,14 @@ pub(super) fn run<'a>(
             sink(&totals.results(group, Some((start, end)), &states)?.0)
         })
     };
+
     while let Some((key, entry)) = sorted.next_entry()? {
         let (key, mut values) = (&key[..key.len() - size_of::<i64>()], take_row(entry)?);
         let mut arguments = Row(values.split_off(by.len() + 1));
         sequence_number += 1;
         arguments.0.extend(totals.needs_sequence_number().then_some(Value::Bigint(sequence_number)));
         let time = values.pop().and_then(|time| time.as_i64()).unwrap_or_default();
+
         if key != group_key || sessions.all.is_empty() {
             emit(&group, std::mem::take(&mut sessions))?;
             (group_key, group) = (key.to_vec(), Key::of(values));

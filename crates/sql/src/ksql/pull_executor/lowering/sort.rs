@@ -33,6 +33,7 @@ pub(super) fn order_by<'a>(
         })?;
         Ok(sorter)
     })?;
+
     let mut sorted = Sort::finish(sorters)?;
     while let Some((_, row)) = sorted.next_entry()? {
         sink(&take_row(row)?)?;
@@ -40,10 +41,11 @@ pub(super) fn order_by<'a>(
     Ok(())
 }
 
-/// Finds the first row of each key. Its state is a marker, and then the row unless that has been sent.
+/// Finds the first row of each key. A key's state is a marker, followed by the row unless the row has already been
+/// sent.
 struct FirstRow {
     new_rows: mpsc::Sender<Vec<Value>>,
-    /// From then on, a key without a state may have occurred before.
+    /// Whether any state has been saved. From then on, a key without a state may have occurred before.
     has_saved: AtomicBool,
 }
 
@@ -72,6 +74,7 @@ pub(super) fn distinct<'a>(context: &'a Context<'a>, input: &'a Plan, sink: Sink
     let function = Arc::new(FirstRow { new_rows, has_saved: false.into() });
     let (mut groups, mut entry) =
         (Aggregate::new(context.operators()?, function.clone(), context.memory), Vec::new());
+
     context.run(input, &mut |row| {
         entry.clear();
         row.iter().for_each(|value| sort_key::put(&mut entry, value));
@@ -82,6 +85,8 @@ pub(super) fn distinct<'a>(context: &'a Context<'a>, input: &'a Plan, sink: Sink
     })?;
     groups.flush()?;
     found.try_iter().try_for_each(|row| sink(&row))?;
+
+    // The rows that were held back after states were saved are deduplicated by sorting.
     if !function.has_saved.load(Ordering::Relaxed) {
         return Ok(());
     }

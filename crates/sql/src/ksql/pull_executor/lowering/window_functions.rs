@@ -24,6 +24,7 @@ pub(super) fn run<'a>(
 ) -> Outcome {
     let mut sorted = sort(context, input, over)?;
     let arguments = arguments(input, over, function)?;
+
     let (mut partition_key, mut last_key) = (None::<Vec<u8>>, Vec::new());
     let (mut members, mut size) = (Vec::<Member>::new(), 0);
     let (mut position, mut first_peer, mut dense_rank) = (0, 0, 0);
@@ -32,20 +33,27 @@ pub(super) fn run<'a>(
     let mut carried = None;
     while let Some((key, mut entry)) = sorted.next_entry()? {
         let (partition, row) = take_entry(&mut entry).expect("the entry was written here");
+
+        // A new partition begins, so the previous one is complete.
         if partition_key.as_deref() != Some(partition) {
             emit(context, &std::mem::take(&mut members), carried.take(), over, function, &arguments, sink)?;
             (partition_key, position, dense_rank, size) = (Some(partition.to_vec()), 0, 0, 0);
         }
+
+        // A running aggregate needs no later rows: the rows so far are emitted, and only the state is carried on.
         if is_running && !members.is_empty() && (over.rows.is_some() || key != last_key) {
             carried = Some(emit(context, &members, carried, over, function, &arguments, sink)?);
             members.clear();
             size = 0;
         }
+
+        // Rows with equal sort keys are peers, and share a rank.
         if position == 0 || key != last_key {
             key.clone_into(&mut last_key);
             (first_peer, dense_rank) = (position, dense_rank + 1);
         }
         position += 1;
+
         let mut row = take_row(row)?;
         let rank = match function {
             WindowFunction::RowNumber => Some(position),
@@ -69,7 +77,7 @@ pub(super) fn run<'a>(
     emit(context, &members, carried, over, function, &arguments, sink).map(drop)
 }
 
-/// Each value holds the partition's key and the row.
+/// Sorts the input by partition and order. The value of each entry holds the partition's key and the row.
 fn sort<'a>(context: &'a Context<'a>, input: &'a Plan, over: &Over) -> Outcome<Output> {
     let partition_by = compile_all(&over.partition_by, input)?;
     let order_by = compile_all(over.order_by.iter().map(|key| &key.value), input)?;
@@ -89,6 +97,8 @@ fn sort<'a>(context: &'a Context<'a>, input: &'a Plan, over: &Over) -> Outcome<O
     Ok(Sort::finish(vec![sorter])?)
 }
 
+/// Compiles the arguments of a function that is not an aggregate. The default of LAG or LEAD is coerced to the type of
+/// the value.
 fn arguments(input: &Plan, over: &Over, function: &WindowFunction) -> Outcome<Vec<Compiled>> {
     if matches!(function, WindowFunction::Aggregate(_)) {
         return Ok(Vec::new());
@@ -116,6 +126,7 @@ fn emit<'a>(
     // The state of an aggregate over the rows in `covered`.
     let (mut state, mut covered, mut scratch) = (Value::Null, 0..0, Vec::new());
     let (mut output, mut ticker) = (Vec::new(), context.ticker());
+
     for (position, (row, first_peer)) in members.iter().enumerate() {
         let frame = match over.rows {
             Some((first, last)) => {
@@ -126,6 +137,7 @@ fn emit<'a>(
             }
             None => 0..members.partition_point(|(_, other)| other <= first_peer),
         };
+
         let compute = || -> Outcome<Value> {
             Ok(match function {
                 WindowFunction::FirstValue | WindowFunction::LastValue if frame.is_empty() => Value::Null,
@@ -144,11 +156,10 @@ fn emit<'a>(
                     })
                 }
                 WindowFunction::Aggregate(used) => {
+                    // The state is reused for as long as the frame only grows at its end.
                     if position == 0 || frame.start != covered.start {
-                        (state, covered) = (
-                            carried.take().unwrap_or_else(|| used.aggregate.initial()),
-                            frame.start..frame.start,
-                        );
+                        state = carried.take().unwrap_or_else(|| used.aggregate.initial());
+                        covered = frame.start..frame.start;
                     }
                     for (other, _) in &members[covered.end..frame.end] {
                         ticker.tick()?;
@@ -165,6 +176,7 @@ fn emit<'a>(
                 }
             })
         };
+
         let value = context.resources.budget.run(compute)??;
         output.clone_from(row);
         output.push(value);
