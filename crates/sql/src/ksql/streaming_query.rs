@@ -80,32 +80,34 @@ pub(crate) enum Target<'a> {
 pub(crate) struct Planned {
     pub(crate) version: PlanVersion,
     pub(crate) topology: Topology,
-    /// A stream that other queries read stays in timestamp order.
+    /// The order in which results are written. A stream that other queries read stays in timestamp order.
     pub(crate) output_order: streams::OutputOrder,
     /// The source that the statement creates.
     pub(crate) creates: Option<Source>,
     /// The columns of the results.
     pub(crate) schema: Schema,
     pub(crate) windowing: Option<Windowing>,
-    /// The sources that it reads.
+    /// The sources that the query reads.
     pub(crate) reads: Vec<Arc<Source>>,
-    /// Its processing errors.
+    /// The query's processing errors.
     pub(crate) problems: Arc<Problems>,
-    /// Applies its user's quotas.
+    /// Applies the quotas of the query's user.
     pub(crate) throttle: Arc<Throttle>,
-    /// Describes what its stores hold. A query can take over the state of another one only if this is equal.
+    /// Describes what the query's stores hold. A query can take over the state of another query only if both
+    /// descriptions are equal.
     pub(crate) state: Vec<String>,
     /// The expressions that stored rows have passed through.
     pub(crate) row_rules: Vec<String>,
-    /// Whether other row rules would corrupt its state: it subtracts old rows from totals, or stores the rows of a subquery.
+    /// Whether different row rules would corrupt the state, because the query subtracts old rows from totals or stores
+    /// the rows of a subquery.
     pub(crate) pins_row_rules: bool,
-    /// What the response to its statement should point out.
+    /// The remarks to include in the response to the query's statement.
     pub(crate) notes: BTreeSet<String>,
     pub(crate) outline: Step,
 }
 
 impl Planned {
-    /// Whether it can continue with the rows that an earlier plan has stored.
+    /// Whether this plan can continue with the rows that an earlier plan has stored.
     pub(crate) fn fits_rows_of(&self, earlier: &Self) -> bool {
         let is_final = |plan: &Self| plan.row_rules.iter().any(|rule| rule == aggregate::EMIT_FINAL);
         self.row_rules == earlier.row_rules || !earlier.pins_row_rules && is_final(self) == is_final(earlier)
@@ -133,21 +135,24 @@ struct Planner<'a> {
     guard: Guard,
 }
 
-/// A named query is planned again wherever it is used, so a short text can have a huge plan.
+/// The most sources and subqueries that a query may read. A named query is planned again wherever it is used, so a
+/// short text could otherwise have a huge plan.
 pub(crate) const RELATIONS_MAX: usize = 1000;
 
-/// Keeps the steps of a query within the budget of a row, and counts the records that they skip for it.
+/// Keeps the steps of a query within the budget of a row, and counts the records that are skipped for exceeding the
+/// budget.
 #[derive(Clone)]
 struct Guard {
     budget: Budget,
     problems: Arc<Problems>,
-    /// Whether the query's result is a table, which is known once it is planned.
+    /// Whether the query's result is a table. This is set only when planning finishes.
     computes_table: Arc<AtomicBool>,
     plan_version: PlanVersion,
 }
 
 impl Guard {
-    /// For steps that compute a table. If it skipped the record that overflows, it would show a partial total.
+    /// Runs a step that computes a table. An overflow stops the query, because skipping the record would show a
+    /// partial total.
     fn run_exactly<T>(
         &self,
         work: impl FnOnce() -> Result<T, Exceeded>,
@@ -158,7 +163,7 @@ impl Guard {
         }
     }
 
-    /// For any other step. An overflow stops a query whose result is a table.
+    /// Runs any other step. An overflow stops the query only if the query's result is a table.
     fn try_run<T>(
         &self,
         work: impl FnOnce() -> Result<T, Exceeded>,
@@ -171,7 +176,11 @@ impl Guard {
         outcome
     }
 
-    /// A row that is longer than `width` is that of a [group without records](aggregate_calls::Totals::before_first_record).
+    /// Returns a filter that evaluates the condition within the budget.
+    ///
+    /// A row that is longer than `width` belongs to a [group without
+    /// records](aggregate_calls::Totals::before_first_record). No record has caused the errors in such a row, so they
+    /// are discarded.
     fn condition(
         &self,
         condition: Compiled,
@@ -183,6 +192,7 @@ impl Guard {
                 if row.0.len() <= width {
                     return Ok(condition.holds(&row.0));
                 }
+
                 guard.problems.collect();
                 let holds = condition.holds(&row.0);
                 drop(crate::expression::problems());
@@ -214,6 +224,7 @@ pub(crate) fn plan(
             "LIMIT clause is not supported in queries that write a stream or table",
         ));
     }
+
     let used_columns = match &query.from.from {
         From::Source(name) if let Ok(source) = catalog.source(name) => source::used_columns(query, source),
         _ => Vec::new(),
@@ -259,6 +270,7 @@ impl Planner<'_> {
             }
             _ => {}
         }
+
         self.guard.computes_table.store(output.is_table(), Ordering::Relaxed);
         let writes_stream = !output.is_table() && !matches!(target, Target::Client(_));
         let output_order = if self.merges_partitions || writes_stream && output.is_partitioned {
@@ -268,12 +280,14 @@ impl Planner<'_> {
         } else {
             streams::OutputOrder::Task
         };
+
         let results = projection.outline(&relation);
         let outline = match &target {
             Target::Create { create, .. } => Step::new("Sink", create.name.clone(), vec![results]),
             Target::Insert(sink) => Step::new("Sink", sink.name.clone(), vec![results]),
             Target::Client(_) => results,
         };
+
         let builder = topology::Builder {
             streams: StreamsBuilder::new(),
             guard: self.guard.clone(),
@@ -281,7 +295,8 @@ impl Planner<'_> {
         };
         let creates = self.sink(&builder, relation, projection, target)?;
         let topology = builder.streams.build().map_err(|error| Error::statement(error.to_string()))?;
-        // Generated store names count the steps before them.
+
+        // Store names are part of the state, because a generated name depends on the number of steps before its store.
         self.state.extend(
             topology
                 .describe()
@@ -292,6 +307,7 @@ impl Planner<'_> {
                 .collect::<BTreeSet<_>>(),
         );
         self.state.extend(self.reads.iter().map(|source| source.topic.clone()));
+
         Ok(Planned {
             version: self.catalog.plan_version(),
             topology,
@@ -327,30 +343,38 @@ impl Planner<'_> {
         if let Some((_, clause)) = batch_only.iter().find(|(is_used, _)| *is_used) {
             return Err(Error::statement(format!("{clause} is only supported in a SELECT without EMIT.")));
         }
+
         self.joins_above += query.joins.len();
         let mut relation = self.joined(query, &[named, &query.named].concat())?;
         self.joins_above -= query.joins.len();
-        // Its store would hold a second copy of the first rows, only so that WHERE could see what they replace.
+
+        // Deduplicated first rows need no store here: it would hold a second copy of the rows, only so that WHERE
+        // could see the rows that they replace.
         if let Node::Materialize(_, store) = &mut *relation.node
             && self.catalog.plan_version().skips_first_rows_store()
             && ranking::keeps_all_first_rows(query)
         {
             *store = None;
         }
+
         let is_windowed_table = relation.output.windowing.is_some() && relation.output.is_table();
         if query.joins.is_empty() && is_windowed_table && !is_client && !ranking::has_row_number(query) {
             return Err(Error::statement("KSQL does not support persistent queries on windowed tables."));
         }
+
         if let Some(filter) = &query.filter {
             let (resolved, condition) = relation.output.scope.condition(filter, "WHERE", self.catalog)?;
             if relation.output.is_table() {
                 self.note_volatile(&resolved, "WHERE on a table");
                 self.pin_functions(filter);
             }
-            self.row_rules.extend(relation.output.is_table().then(|| filter.to_string()));
+            if relation.output.is_table() {
+                self.row_rules.push(filter.to_string());
+            }
             relation =
                 relation.then(|input| Node::Filter(input, condition)).labeled("Filter", filter.to_string());
         }
+
         let has_aggregates = aggregate::has_aggregates(query);
         let is_final = query.emit == Some(Emit::Final);
         if is_final && (query.window.is_none() || query.group_by.is_none() && !has_aggregates) {
@@ -365,6 +389,7 @@ impl Planner<'_> {
         if query.having.is_some() {
             return Err(Error::statement("HAVING requires a GROUP BY clause."));
         }
+
         let mut select = query.select.clone();
         if let Some(keys) = &query.partition_by {
             relation = repartition::partitioned(relation, keys, self.catalog, &self.guard)?;
@@ -377,7 +402,7 @@ impl Planner<'_> {
         Ok((relation, projection))
     }
 
-    /// The FROM clause with its joins.
+    /// Plans the FROM clause with its joins.
     fn joined(&mut self, query: &Query, named: &[(String, Query)]) -> Result<Relation> {
         let mut relation = self.relation(&query.from, named, None, query.filter.as_ref())?;
         query.joins.iter().try_for_each(|join| join_condition::check_sides(&join.on))?;
@@ -395,7 +420,8 @@ impl Planner<'_> {
         Ok(relation)
     }
 
-    /// A stream, a table, or the result of a query in parentheses or of a WITH clause. `filter` is the WHERE clause above it.
+    /// Plans a stream, a table, or the result of a query in parentheses or of a WITH clause. `filter` is the WHERE
+    /// clause of the query that reads the relation.
     fn relation(
         &mut self,
         from: &Named,
@@ -408,6 +434,7 @@ impl Planner<'_> {
                 "A query can read at most {RELATIONS_MAX} sources and subqueries."
             )));
         }
+
         let (query, name, named) = match &from.from {
             From::Nothing => return Err(Error::syntax(from.at.0, "Syntax Error: expected FROM")),
             From::Catalog(_) => {
@@ -422,17 +449,23 @@ impl Planner<'_> {
                 Some(place) => (&named[place].1, &**name, &named[..place]),
                 None => {
                     let source = self.catalog.source(name).map_err(|error| error.at(from.at.0))?.clone();
-                    self.notes
-                        .extend(source.initial_row.is_some().then(|| aggregate::NO_INITIAL_ROW.to_owned()));
+                    if source.initial_row.is_some() {
+                        self.notes.insert(aggregate::NO_INITIAL_ROW.to_owned());
+                    }
                     let records = self.scan(&source, from.alias.as_ref().unwrap_or(name), window_size)?;
                     return Ok(self.stream_or_table(records, &source.name));
                 }
             },
         };
+
         let alias = from.alias.as_deref().unwrap_or(name);
         let (relation, projection) =
             self.select(query, named, false, ranking::greatest_number(query, alias, filter))?;
-        self.notes.extend(projection.initial_row.is_some().then(|| aggregate::NO_INITIAL_ROW.to_owned()));
+        if projection.initial_row.is_some() {
+            self.notes.insert(aggregate::NO_INITIAL_ROW.to_owned());
+        }
+
+        // The rows of a subquery may be stored, so its SELECT list becomes part of the row rules.
         for item in &query.select {
             if let SelectItem::AllFields { value } | SelectItem::One { value, .. } = item {
                 self.pin_functions(value);
@@ -446,6 +479,7 @@ impl Planner<'_> {
         Ok(self.stream_or_table(projection::as_records(relation, projection, alias), alias))
     }
 
+    /// Returns a stream as it is, and materializes a table. Both take a number from the counter that names the stores.
     fn stream_or_table(&mut self, records: Relation, name: &str) -> Relation {
         self.stores += 1;
         if !records.output.is_table() {
@@ -461,7 +495,8 @@ impl Planner<'_> {
         self.row_rules.extend(fingerprints(expression, self.catalog).iter().map(u64::to_string));
     }
 
-    /// An old row is evaluated again to retract it, so the expression should give the same result each time.
+    /// Adds a note if the expression calls a function whose result changes. An old row is evaluated again to retract
+    /// it, so the expression should give the same result each time.
     fn note_volatile(&mut self, expression: &Expression, clause: &str) {
         if let Some(name) = expression.volatile_call() {
             self.notes.insert(format!(
@@ -471,7 +506,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Allocates a name for a store or topic that no filter or projection changes.
+    /// Allocates a name for a store or topic. Adding a filter or a projection to the query does not change such a
+    /// name.
     fn next_name(&mut self, kind: &'static str) -> String {
         let count = self.names.entry(kind).or_default();
         *count += 1;

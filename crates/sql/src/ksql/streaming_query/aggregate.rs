@@ -19,7 +19,7 @@ use super::distinct_values::DistinctValues;
 use super::extremes::Extremes;
 use super::idle_timeout::{IdleTimeout, is_heartbeat};
 use super::partitioning::Partitioning;
-use super::plan::{Changes, Route, Time};
+use super::plan::{Changes, Output, Route, Time};
 use super::projection::{Item, Projection, assemble, check_not_reserved, items};
 use super::repartition::NULL_GROUP;
 use super::sequence_numbers;
@@ -39,6 +39,7 @@ use crate::settings::{Properties, limits};
 use crate::syntax::expression::{At, Comparison, Expression};
 use crate::syntax::statement::{Emit, Query, SelectItem, WindowClause, WindowKind};
 
+/// Whether the expression is itself a call of an aggregate function.
 pub(crate) fn is_call(expression: &Expression) -> bool {
     matches!(expression, Expression::Call { name, .. } if aggregates::is_aggregate(name))
 }
@@ -70,7 +71,7 @@ pub(crate) struct Grouping {
     /// The grouping expressions, over the input rows.
     pub(crate) groups: Vec<Expression>,
     pub(crate) totals: Totals,
-    /// Over the rows of [`Totals::results`], like the following fields.
+    /// The HAVING condition. Like `items`, it refers to the rows of [`Totals::results`], whose columns are in `scope`.
     pub(crate) having: Option<Expression>,
     pub(crate) items: Vec<Item>,
     pub(crate) scope: Scope,
@@ -92,6 +93,7 @@ pub(crate) fn add_window_bounds(scope: &mut Scope, query: &Query) {
 }
 
 impl Grouping {
+    /// Finds the aggregate calls of a query, and rewrites SELECT and HAVING to refer to the aggregated row.
     pub(crate) fn of(
         input: &Scope,
         mut items: Vec<Item>,
@@ -108,7 +110,8 @@ impl Grouping {
         if query.partition_by.is_some() {
             return Err(Error::statement("Only one of PARTITION BY or GROUP BY is allowed"));
         }
-        let resolve = |one: &Expression| input.resolve(one, "GROUP BY", catalog);
+
+        let resolve = |group: &Expression| input.resolve(group, "GROUP BY", catalog);
         let groups = groups.iter().map(resolve).collect::<Result<Vec<_>>>()?;
         let is_bound = |slot: &usize| is_window_bound(&input.0[*slot].name);
         if groups.is_empty() {
@@ -116,6 +119,8 @@ impl Grouping {
         }
         let having =
             query.having.as_ref().map(|having| input.resolve(having, "HAVING", catalog)).transpose()?;
+
+        // Equal calls in SELECT and HAVING share one state.
         let has_sessions =
             query.window.is_some_and(|window| matches!(window.kind, WindowKind::Session { .. }));
         let mut used: Vec<Used> = Vec::new();
@@ -130,6 +135,7 @@ impl Grouping {
                 Ok(())
             })?;
         }
+
         if used.is_empty() {
             // Report a misspelt function name first.
             items.iter().try_for_each(|item| input.compile(&item.value).map(drop))?;
@@ -142,7 +148,8 @@ impl Grouping {
         if query.window.is_some() && groups.iter().any(|group| group.slots().iter().any(is_bound)) {
             return Err(Error::statement(ONLY_SELECT));
         }
-        // A group exists only while it has rows.
+
+        // Over a table, a group exists only while it has rows, so a hidden COUNT(*) becomes part of HAVING.
         let mut has_rows = None;
         if rows == Input::Updates && query.group_by.is_some() && catalog.plan_version().deletes_empty_groups()
         {
@@ -156,79 +163,116 @@ impl Grouping {
             used.push(Used::new(&count, input, catalog, properties, rows, has_sessions)?);
         }
 
-        // The columns of the aggregated rows.
-        let slot = |name: &str, kind: &SqlType, part| Slot {
-            source: None,
-            name: name.to_owned(),
-            kind: kind.clone(),
-            part,
-        };
-        let mut scope: Vec<Slot> =
-            used.iter().map(|used| slot(&used.shown, &used.result, Part::Value)).collect();
-        if query.window.is_some() {
-            scope.extend(["WINDOWSTART", "WINDOWEND"].map(|name| slot(name, &SqlType::Bigint, Part::Pseudo)));
-        }
-        let (bounds, first_group) = (used.len(), scope.len());
-        let mut keys = Vec::new();
-        for (place, group) in groups.iter().enumerate() {
-            let kind = input
-                .compile(group)?
-                .kind
-                .ok_or_else(|| Error::statement("a group that is NULL has no type"))?;
-            scope.push(slot(&input.shown(group), &kind, Part::Key));
-            keys.push(KeyColumn::new(Expression::Slot(first_group + place), kind));
-        }
-        let calls: Vec<Expression> = used.iter().map(|used| used.call.clone()).collect();
+        // From here on, SELECT and HAVING refer to the aggregated row.
         let is_windowed = query.window.is_some();
-        let rewrite = |expression: &Expression, in_select: bool| -> Result<Expression> {
-            let changed = expression.rewrite(&mut |part| {
-                if let Some(place) = calls.iter().position(|call| call == part) {
-                    return Ok(Some(Expression::Slot(place)));
-                }
-                if let Some(place) = groups.iter().position(|group| group == part) {
-                    return Ok(Some(Expression::Slot(first_group + place)));
-                }
-                match part {
-                    Expression::Slot(slot) if is_windowed && in_select && is_bound(slot) => {
-                        let is_end = input.0[*slot].name == "WINDOWEND";
-                        Ok(Some(Expression::Slot(bounds + usize::from(is_end))))
-                    }
-                    Expression::Slot(slot) if is_bound(slot) => Err(Error::statement(ONLY_SELECT)),
-                    Expression::Slot(_) => Err(Error::statement(format!(
-                        "Non-aggregate {clause} expression(s) not part of GROUP BY: {}\nEither add the column(s) to the GROUP BY or remove them from the {clause}.", input.shown(expression), clause = if in_select { "SELECT" } else { "HAVING" }
-                    ))),
-                    _ => Ok(None),
-                }
-            })?;
-            Ok(changed)
-        };
+        let (scope, keys) = aggregated_columns(input, &used, &groups, is_windowed)?;
+        let first_group = scope.0.len() - groups.len();
+        let rewriter = Rewriter { input, calls: &used, groups: &groups, first_group, is_windowed };
         for Item { value, .. } in &mut items {
-            *value = rewrite(value, true)?;
+            *value = rewriter.rewrite(value, true)?;
         }
         let only_group = Expression::Slot(first_group);
         if query.group_by.is_none() && !is_client && items.iter().all(|item| item.value != only_group) {
             // A table needs a key.
             items.push(Item { name: "ROWKEY".to_owned(), value: only_group, at: 0 });
         }
-        let having = having.as_ref().map(|having| rewrite(having, false)).transpose()?;
-
-        let scope = Scope(scope);
-        let compiled = having.as_ref().map(|having| scope.compile(having)).transpose().map_err(|error| {
-            let message = format!("Error in HAVING expression: {}", error.message);
-            Error { message, ..error }
-        })?;
-        if compiled.is_some_and(|having| !matches!(having.kind, None | Some(SqlType::Boolean))) {
-            return Err(Error::statement("Type error in HAVING expression: Should evaluate to boolean"));
+        let having = having.as_ref().map(|having| rewriter.rewrite(having, false)).transpose()?;
+        if let Some(having) = &having {
+            check_having(&scope, having)?;
         }
+
         let having =
             has_rows.into_iter().chain(having).reduce(|a, b| Expression::And(Box::new(a), Box::new(b)));
         Ok(Self { groups, totals: Totals(used), having, items, scope, keys })
     }
 }
 
+/// Returns the columns of the aggregated row (results, window bounds and groups), and the key that the groups form.
+fn aggregated_columns(
+    input: &Scope,
+    calls: &[Used],
+    groups: &[Expression],
+    is_windowed: bool,
+) -> Result<(Scope, Vec<KeyColumn>)> {
+    let slot = |name: &str, kind: &SqlType, part| Slot {
+        source: None,
+        name: name.to_owned(),
+        kind: kind.clone(),
+        part,
+    };
+    let mut slots: Vec<Slot> =
+        calls.iter().map(|used| slot(&used.shown, &used.result, Part::Value)).collect();
+    if is_windowed {
+        slots.extend(["WINDOWSTART", "WINDOWEND"].map(|name| slot(name, &SqlType::Bigint, Part::Pseudo)));
+    }
+
+    let first_group = slots.len();
+    let mut keys = Vec::new();
+    for (place, group) in groups.iter().enumerate() {
+        let kind =
+            input.compile(group)?.kind.ok_or_else(|| Error::statement("a group that is NULL has no type"))?;
+        slots.push(slot(&input.shown(group), &kind, Part::Key));
+        keys.push(KeyColumn::new(Expression::Slot(first_group + place), kind));
+    }
+    Ok((Scope(slots), keys))
+}
+
+/// Rewrites expressions over the input rows into expressions over the aggregated row.
+struct Rewriter<'a> {
+    input: &'a Scope,
+    calls: &'a [Used],
+    groups: &'a [Expression],
+    /// The slot of the first group in the aggregated row.
+    first_group: usize,
+    is_windowed: bool,
+}
+
+impl Rewriter<'_> {
+    /// Replaces aggregate calls, groups and window bounds by their slots, and refuses any other column of the input.
+    fn rewrite(&self, expression: &Expression, in_select: bool) -> Result<Expression> {
+        let is_bound = |slot: &usize| is_window_bound(&self.input.0[*slot].name);
+        let clause = if in_select { "SELECT" } else { "HAVING" };
+
+        expression.rewrite(&mut |part| {
+            if let Some(place) = self.calls.iter().position(|used| used.call == *part) {
+                return Ok(Some(Expression::Slot(place)));
+            }
+            if let Some(place) = self.groups.iter().position(|group| group == part) {
+                return Ok(Some(Expression::Slot(self.first_group + place)));
+            }
+            match part {
+                Expression::Slot(slot) if self.is_windowed && in_select && is_bound(slot) => {
+                    // The window bounds follow the results of the calls.
+                    let is_end = self.input.0[*slot].name == "WINDOWEND";
+                    Ok(Some(Expression::Slot(self.calls.len() + usize::from(is_end))))
+                }
+                Expression::Slot(slot) if is_bound(slot) => Err(Error::statement(ONLY_SELECT)),
+                Expression::Slot(_) => Err(Error::statement(format!(
+                    "Non-aggregate {clause} expression(s) not part of GROUP BY: {}\nEither add the column(s) to the GROUP BY or remove them from the {clause}.",
+                    self.input.shown(expression)
+                ))),
+                _ => Ok(None),
+            }
+        })
+    }
+}
+
+/// Checks that the rewritten HAVING condition compiles and is boolean.
+fn check_having(scope: &Scope, having: &Expression) -> Result<()> {
+    let compiled = scope.compile(having).map_err(|error| {
+        let message = format!("Error in HAVING expression: {}", error.message);
+        Error { message, ..error }
+    })?;
+    if !matches!(compiled.kind, None | Some(SqlType::Boolean)) {
+        return Err(Error::statement("Type error in HAVING expression: Should evaluate to boolean"));
+    }
+    Ok(())
+}
+
 /// The aggregate of a persistent or push query.
 pub(super) struct Aggregation {
-    /// Over the rows of a table. A stream has its groups as its key.
+    /// The grouping expressions, which are used only for a table. The records of a stream already have their groups as
+    /// their key.
     groups: Vec<Compiled>,
     totals: Arc<Totals>,
     window: Option<WindowClause>,
@@ -246,6 +290,7 @@ pub(super) struct Aggregation {
 pub(crate) const EMIT_FINAL: &str = "EMIT FINAL";
 
 impl Planner<'_> {
+    /// Plans GROUP BY with its window, its HAVING and the projection of its results.
     pub(super) fn aggregated(
         &mut self,
         relation: Relation,
@@ -261,6 +306,7 @@ impl Planner<'_> {
                     .insert("Its RETENTION is raised to the window's size plus its GRACE PERIOD.".to_owned());
             }
         }
+
         let (input, mut names) = (&relation.output, relation.output.scope.clone());
         add_window_bounds(&mut names, query);
         let free_names = is_client || query.window.is_some();
@@ -271,13 +317,14 @@ impl Planner<'_> {
         }
         let items = items(&names, input.new_keys(), &query.select, self.catalog, is_client, free_names)?;
         let rows = if input.is_table() { Input::Updates } else { Input::Appends };
-        let Grouping { groups, mut totals, having, items, scope, keys } =
+        let Grouping { groups, totals, having, items, scope, keys } =
             Grouping::of(&names, items, query, self.catalog, self.properties, is_client, rows)?;
         let mut projection = assemble(items, &keys, &scope.kinds(), &scope, is_client)?;
         if let Some(having) = &having {
             self.note_volatile(having, "HAVING");
         }
         let having = having.map(|having| scope.compile(&having)).transpose()?;
+
         if query.group_by.is_none() && query.window.is_none() && !is_client {
             projection.initial_row = initial_row(&totals, having.as_ref(), &projection);
             // A table that HAVING has emptied would look like one without input.
@@ -285,6 +332,7 @@ impl Planner<'_> {
                 self.notes.insert(NO_INITIAL_ROW.to_owned());
             }
         }
+
         if input.is_table() {
             check_retractable(&totals, query)?;
             self.pins_row_rules = true;
@@ -292,23 +340,78 @@ impl Planner<'_> {
                 self.note_volatile(expression, "An aggregate over a table");
             }
         }
-        let shown: Vec<_> =
-            groups.iter().chain(totals.0.iter().map(|used| &used.call)).map(|one| names.shown(one)).collect();
+
+        // What is recorded here decides whether a replacement of the query may take over its state.
+        let shown: Vec<_> = groups
+            .iter()
+            .chain(totals.0.iter().map(|used| &used.call))
+            .map(|expression| names.shown(expression))
+            .collect();
         let (window, stored) =
             (query.window.map(|window| window.kind), input.is_table().then(|| names.kinds()));
         self.state.push(format!("{shown:?} {window:?} {stored:?}"));
-        groups.iter().chain(totals.0.iter().map(|used| &used.call)).for_each(|one| self.pin_functions(one));
-        self.row_rules.extend((query.emit == Some(Emit::Final)).then(|| EMIT_FINAL.to_owned()));
+        for expression in groups.iter().chain(totals.0.iter().map(|used| &used.call)) {
+            self.pin_functions(expression);
+        }
+        if query.emit == Some(Emit::Final) {
+            self.row_rules.push(EMIT_FINAL.to_owned());
+        }
+
+        // The input gets the groups as its key, and moves to the partitions where the operator needs it.
+        let mut operator = self.aggregation_operator(query, input, &names, &groups, totals)?;
+        let keyed = if input.is_table() { relation } else { self.keyed_for_grouping(relation, &groups)? };
+        let (keyed, partitioning) = self.routed_for_aggregation(keyed, &mut operator);
+
+        let mut result = keyed.then(|input| Node::Aggregate(input, operator));
+        let output = &mut result.output;
+        output.scope = scope;
+        output.keys = keys;
+        output.changes = Changes::Update;
+        output.time = Time::Derived;
+        output.partitioning = partitioning;
+        output.is_partitioned = false;
+        output.windowing = window.map(|kind| match kind {
+            WindowKind::Session { .. } => Windowing::Session,
+            WindowKind::Tumbling { size } => Windowing::Time { size, hops: false },
+            WindowKind::Hopping { size, .. } => Windowing::Time { size, hops: true },
+        });
         let (by, calls) = shown.split_at(groups.len());
+        let by = if query.group_by.is_some() { by } else { &[] };
+        result = result.labeled("Aggregate", aggregation(calls, by, window));
+
+        if let Some(having) = having {
+            result = result.then(|input| Node::Filter(input, having));
+        }
+        if let Some(having) = &query.having {
+            self.row_rules.push(having.to_string());
+            self.pin_functions(having);
+            result = result.labeled("Filter", having.to_string());
+        }
+        Ok((result, projection))
+    }
+
+    /// Names the aggregate's stores, and plans the steps that some aggregate functions need before it. `names` is the scope that
+    /// `groups` refer to.
+    fn aggregation_operator(
+        &mut self,
+        query: &Query,
+        input: &Output,
+        names: &Scope,
+        groups: &[Expression],
+        mut totals: Totals,
+    ) -> Result<Aggregation> {
         let name = self.next_name("Aggregate");
         let is_first = name == "Aggregate-1" || !self.catalog.plan_version().numbers_aggregate_stores();
         let clause = query.window.map(|window| with_delay(window, query.emit, input.delay));
+
+        // COUNT_DISTINCT, and MIN and MAX over a table, keep their values in stores of their own.
         let distinct_values = if self.catalog.plan_version().stores_distinct_values() {
             DistinctValues::plan(&mut totals, clause, format!("{name}-Distinct"))
         } else {
             None
         };
-        let has_sessions = matches!(window, Some(WindowKind::Session { .. }));
+        let has_sessions =
+            query.window.is_some_and(|window| matches!(window.kind, WindowKind::Session { .. }));
         let session_values = if has_sessions && self.catalog.plan_version().stores_distinct_values() {
             SessionValues::plan(&mut totals, format!("{name}-Distinct"))
         } else {
@@ -319,11 +422,12 @@ impl Planner<'_> {
         } else {
             None
         };
+
         let timeout_ms = self.properties.limit(limits::IDLE_TIMEOUT) as i64;
         let has_timeout = timeout_ms > 0
             && query.emit == Some(Emit::Final)
             && self.catalog.plan_version().has_idle_timeout();
-        let mut operator = Aggregation {
+        Ok(Aggregation {
             is_in_place: false,
             session_values,
             idle_timeout: clause
@@ -336,10 +440,19 @@ impl Planner<'_> {
             window: clause,
             emit: query.emit,
             store: format!("{}-Materialize", if is_first { "Aggregate" } else { &name }),
-        };
-        let keyed = if input.is_table() { relation } else { self.keyed_for_grouping(relation, &groups)? };
+        })
+    }
+
+    /// Moves the keyed input to the partitions where the operator needs it, and sets [`Aggregation::is_in_place`]. Also returns
+    /// how the results are partitioned.
+    fn routed_for_aggregation(
+        &mut self,
+        keyed: Relation,
+        operator: &mut Aggregation,
+    ) -> (Relation, Partitioning) {
+        // Event time advances per partition, so with EMIT FINAL all records meet in one partition.
         let is_gathered =
-            query.emit == Some(Emit::Final) && self.catalog.plan_version().waits_in_one_partition();
+            operator.emit == Some(Emit::Final) && self.catalog.plan_version().waits_in_one_partition();
         let keyed = if is_gathered {
             self.in_partition_of_key(keyed, Route::OnePartition)
         } else if operator.distinct_values.is_some() {
@@ -347,6 +460,7 @@ impl Planner<'_> {
         } else {
             keyed
         };
+
         operator.is_in_place =
             !keyed.output.is_table() && keyed.output.partitioning == Partitioning::ByPartOfKey;
         let partitioning = if is_gathered {
@@ -356,28 +470,7 @@ impl Planner<'_> {
         } else {
             Partitioning::ByKey
         };
-        let mut result = keyed.then(|input| Node::Aggregate(input, operator));
-        let output = &mut result.output;
-        (output.scope, output.keys, output.changes, output.time) =
-            (scope, keys, Changes::Update, Time::Derived);
-        output.partitioning = partitioning;
-        output.is_partitioned = false;
-        output.windowing = window.map(|kind| match kind {
-            WindowKind::Session { .. } => Windowing::Session,
-            WindowKind::Tumbling { size } => Windowing::Time { size, hops: false },
-            WindowKind::Hopping { size, .. } => Windowing::Time { size, hops: true },
-        });
-        let by = if query.group_by.is_some() { by } else { &[] };
-        result = result.labeled("Aggregate", aggregation(calls, by, window));
-        if let Some(having) = having {
-            result = result.then(|input| Node::Filter(input, having));
-        }
-        if let Some(having) = &query.having {
-            self.row_rules.push(having.to_string());
-            self.pin_functions(having);
-            result = result.labeled("Filter", having.to_string());
-        }
-        Ok((result, projection))
+        (keyed, partitioning)
     }
 }
 
@@ -391,7 +484,9 @@ fn initial_row(totals: &Totals, having: Option<&Compiled>, projection: &Projecti
         crate::expression::project(&values, &results, &mut row).ok()?;
         having.is_none_or(|having| having.holds(&results)).then_some(Row(row))
     });
-    // An expression that fails, such as a division by the count, is null. No record has caused that.
+
+    // An expression that fails, such as a division by the count, is null. No record has caused the error, so it is
+    // discarded.
     crate::expression::problems();
     Some((key, row.ok()??))
 }
@@ -405,7 +500,7 @@ fn with_delay(window: WindowClause, emit: Option<Emit>, delay: i64) -> WindowCla
     WindowClause { grace: Some(grace(&window, emit).saturating_add(delay)), ..window }
 }
 
-/// Plans before version 3 adjust such durations instead.
+/// Refuses a window with an invalid size or advance. Plans before version 3 adjust such durations instead.
 fn check_window(window: WindowClause) -> Result<()> {
     Err(Error::statement(match window.kind {
         WindowKind::Tumbling { size: ..=0 } => "A window's SIZE must be positive.",
@@ -416,6 +511,7 @@ fn check_window(window: WindowClause) -> Result<()> {
     }))
 }
 
+/// Checks that an aggregate over a table has no window, and only functions that can retract an old row.
 fn check_retractable(totals: &Totals, query: &Query) -> Result<()> {
     let names = totals.0.iter().map(Used::name);
     let names: Vec<&str> =
@@ -438,20 +534,25 @@ impl Aggregation {
             Flow::Table(table) => return grouped_table(table, self, builder),
             Flow::Windows(_) => unreachable!("the result of a subquery has its windows in its keys"),
         };
+
+        // Each row is replaced by the arguments of the aggregate calls. A hopping window stores a copy of the
+        // arguments in each window.
         let copies = match self.window.map(|window| window.kind) {
             Some(WindowKind::Hopping { size, advance }) => (size / advance.max(1)).max(1) as usize,
             _ => 1,
         };
-        let (calls, own) = (self.totals.clone(), guard.clone());
+        let (calls, arguments_guard) = (self.totals.clone(), guard.clone());
         let arguments = move |row: &Row| {
-            let arguments = own.run_exactly(|| calls.arguments(row, copies));
-            own.problems.collect();
+            let arguments = arguments_guard.run_exactly(|| calls.arguments(row, copies));
+            arguments_guard.problems.collect();
             Ok(arguments??)
         };
         let arguments = match self.totals.needs_sequence_number() {
             true => sequence_numbers::append(builder, stream, &self.store, arguments),
             false => stream.try_map_values(arguments),
         };
+
+        // The order of these steps decides the generated names of processors and stores.
         let arguments = match self.distinct_values.clone() {
             Some(distinct_values) => distinct_values.build(&arguments, builder),
             None => arguments,
@@ -463,6 +564,7 @@ impl Aggregation {
             Some(idle_timeout) => idle_timeout.build(&arguments, builder),
             None => arguments,
         };
+
         let (grouped, store) = (arguments.group_by_key(), Materialized::named(self.store.clone()));
         match self.window {
             None => all_time(&grouped.materialized(store), self.totals, guard),
@@ -493,11 +595,12 @@ fn collect(expression: &Expression, visit: &mut dyn FnMut(&Expression) -> Result
     expression.parts().into_iter().try_for_each(|part| collect(part, visit))
 }
 
+/// Aggregates a stream without windows.
 fn all_time(grouped: &KGroupedStream<Key, Row>, totals: Arc<Totals>, guard: Guard) -> Flow {
-    let (initial, add, own) = (totals.clone(), totals.clone(), guard.clone());
+    let (initial, add, add_guard) = (totals.clone(), totals.clone(), guard.clone());
     let table = grouped.aggregate(
         move || initial.before_first_record(),
-        move |_, row, states| add.add_within(&own, row, states),
+        move |_, row, states| add.add_within(&add_guard, row, states),
     );
     Flow::Table(table.try_map_values_with_key(move |key, states| results(&totals, &guard, key, None, states)))
 }
@@ -513,22 +616,25 @@ fn in_windows(
     let has_heartbeats = idle_timeout.is_some();
     let (initial, add, merge) = (totals.clone(), totals.clone(), totals.clone());
     let initial = move || initial.before_first_record();
-    let own = guard.clone();
+    let add_guard = guard.clone();
     let add = move |key: &Key, row: &Row, states: Row| {
-        if has_heartbeats && is_heartbeat(key) { states } else { add.add_within(&own, row, states) }
+        if has_heartbeats && is_heartbeat(key) { states } else { add.add_within(&add_guard, row, states) }
     };
+
     let is_final = emit == Some(Emit::Final);
     let strategy = if is_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
     let grace = grace(clause, emit);
-    let kept = |size: i64| {
+    let with_retention = |size: i64| {
         clause.retention.map_or(store.clone(), |retention| {
             store.clone().retention(ms(retention.max(size.saturating_add(grace))))
         })
     };
+
     let table = match clause.kind {
         WindowKind::Session { gap } => {
             let windows = SessionWindows::of_inactivity_gap(ms(gap)).grace(ms(grace));
-            let windowed = grouped.windowed_by(windows).emit_strategy(strategy).materialized(kept(gap));
+            let windowed =
+                grouped.windowed_by(windows).emit_strategy(strategy).materialized(with_retention(gap));
             let merge = move |_: &Key, earlier: Row, later: Row| merge.merge(earlier, later);
             windowed.aggregate_with_side_store(initial, add, merge, session_values)
         }
@@ -538,10 +644,12 @@ fn in_windows(
                 _ => size,
             };
             let windows = TimeWindows::of_size(ms(size)).advance_by(ms(advance)).grace(ms(grace));
-            let windowed = grouped.windowed_by(windows).emit_strategy(strategy).materialized(kept(size));
+            let windowed =
+                grouped.windowed_by(windows).emit_strategy(strategy).materialized(with_retention(size));
             windowed.aggregate(initial, add)
         }
     };
+
     let table = if has_heartbeats { table.filter(|windowed, _| !is_heartbeat(&windowed.key)) } else { table };
     Flow::Windows(table.try_map_values_with_key(move |Windowed { key, window }, states| {
         results(&totals, &guard, key, Some((window.start, window.end)), states)
@@ -552,17 +660,20 @@ fn in_windows(
 fn grouped_table(table: &streams::KTable<Key, Row>, aggregation: Aggregation, builder: &Builder) -> Flow {
     let Aggregation { groups, totals, store, extremes, .. } = aggregation;
     let guard = builder.guard.clone();
-    let (calls, own) = (totals.clone(), guard.clone());
+    let (calls, entry_guard) = (totals.clone(), guard.clone());
     let entry = Arc::new(move |row: &Row| {
         let mut key = Vec::new();
         crate::expression::project(&groups, &row.0, &mut key)?;
-        Ok((own.key(key), calls.arguments(row, 1)?))
+        Ok((entry_guard.key(key), calls.arguments(row, 1)?))
     });
-    let (trial, own) = (entry.clone(), guard.clone());
+
+    // Grouping cannot fail, so a filter first tries each row, and drops it if its group is null or it exceeds the
+    // budget.
+    let (trial, filter_guard) = (entry.clone(), guard.clone());
     let table = table.try_filter(move |_, row| {
-        // The errors of its expressions are reported when the row is grouped.
-        own.problems.collect();
-        let problem = match own.run_exactly(|| trial(row))? {
+        // The errors of the row's expressions are discarded here, because they are reported when the row is grouped.
+        filter_guard.problems.collect();
+        let problem = match filter_guard.run_exactly(|| trial(row))? {
             Ok((key, _)) if key.columns.iter().any(Value::is_null) => NULL_GROUP.to_owned(),
             Ok(_) => {
                 crate::expression::problems();
@@ -570,15 +681,17 @@ fn grouped_table(table: &streams::KTable<Key, Row>, aggregation: Aggregation, bu
             }
             Err(exceeded) => exceeded.into(),
         };
-        own.problems.add(problem);
+        filter_guard.problems.add(problem);
         Ok(false)
     });
+
     // Only a random function can exceed the budget now, after the filter has passed the row.
     let (width, budget) = (totals.clone(), guard.budget);
     let entry = move |row: &Row| {
         budget.run(|| entry(row)).flatten().unwrap_or_else(|_| (Key::default(), width.null_arguments()))
     };
-    let (initial, add, undo, own) = (totals.clone(), totals.clone(), totals.clone(), guard.clone());
+
+    let (initial, add, undo, add_guard) = (totals.clone(), totals.clone(), totals.clone(), guard.clone());
     let initial = move || initial.initial();
     let store = Materialized::named(store);
     let grouped = match extremes {
@@ -592,13 +705,13 @@ fn grouped_table(table: &streams::KTable<Key, Row>, aggregation: Aggregation, bu
                     states = undo.undo(&old, states);
                 }
                 if let Some(new) = new {
-                    states = add.add_within(&own, &new, states);
+                    states = add.add_within(&add_guard, &new, states);
                 }
                 states
             }),
         None => table.group_by(move |_, row| entry(row)).materialized(store).aggregate(
             initial,
-            move |_, row, states| add.add_within(&own, row, states),
+            move |_, row, states| add.add_within(&add_guard, row, states),
             move |_, row, states| undo.undo(row, states),
         ),
     };

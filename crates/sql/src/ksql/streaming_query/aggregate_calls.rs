@@ -17,10 +17,12 @@ use crate::syntax::expression::Expression;
 /// The rows that an aggregate gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Input {
-    /// All at once, in a pull query. No topic stores the result, so a sum can have a wider type than its argument.
+    /// All rows at once, in a pull query. No topic stores the result, so a sum can have a wider type than its
+    /// argument.
     Batch,
+    /// The rows of a stream.
     Appends,
-    /// Those of a table, which can be retracted.
+    /// The rows of a table, which can be retracted.
     Updates,
 }
 
@@ -47,9 +49,11 @@ impl Used {
         let Expression::Call { name, arguments, at } = call else { unreachable!("it is an aggregate") };
         let definition = aggregates::find(name).expect("it is an aggregate");
         let arguments = if *arguments == [Expression::Star] { &[][..] } else { arguments };
-        let compiled = arguments.iter().map(|one| scope.compile(one)).collect::<Result<Vec<_>>>()?;
-        let given: Vec<Option<SqlType>> = compiled.iter().map(|one| one.kind.clone()).collect();
+        let compiled =
+            arguments.iter().map(|argument| scope.compile(argument)).collect::<Result<Vec<_>>>()?;
+        let given: Vec<Option<SqlType>> = compiled.iter().map(|argument| argument.kind.clone()).collect();
         let (wanted, result) = aggregates::resolved(name, &given).map_err(|error| error.at(at.0))?;
+
         let result = match result {
             SqlType::Integer if input == Input::Batch && name.starts_with("SUM") => SqlType::Bigint,
             SqlType::Decimal { precision, scale } if input == Input::Batch && name == "SUM" => {
@@ -57,23 +61,26 @@ impl Used {
             }
             result => result,
         };
-        // Literal arguments come last; TOPK has one.
+
+        // Literal arguments follow the column arguments. A function with any number of columns, such as TOPK, ends
+        // with one literal.
         let columns = if definition.columns == usize::MAX {
             arguments.len().saturating_sub(1)
         } else {
             definition.columns.min(arguments.len())
         };
         let mut literals = Vec::new();
-        for (place, one) in arguments.iter().enumerate().skip(columns) {
-            if !one.slots().is_empty() {
+        for (place, argument) in arguments.iter().enumerate().skip(columns) {
+            if !argument.slots().is_empty() {
                 return Err(Error::statement(format!(
-                    "Parameter {} passed to function {name} must be a literal constant, but was expression: '{one}'",
+                    "Parameter {} passed to function {name} must be a literal constant, but was expression: '{argument}'",
                     place + 1
                 ))
                 .at(at.0));
             }
-            literals.push(Budget::run_parameter(one, || compiled[place].evaluate(&[]))?);
+            literals.push(Budget::run_parameter(argument, || compiled[place].evaluate(&[]))?);
         }
+
         let limit =
             properties.number(&format!("ksql.functions.{}.limit", name.to_lowercase()), 1000).max(0) as usize;
         let made = Made {
@@ -86,6 +93,7 @@ impl Used {
             plan_version: catalog.plan_version(),
         };
         let aggregate: Arc<dyn Aggregate> = (definition.make)(&made).into();
+
         let cast = |(from, to): (&Compiled, &SqlType)| {
             from.kind.as_ref().filter(|from| *from != to).and_then(|from| widen(from, to))
         };
@@ -113,6 +121,7 @@ impl Used {
         if self.aggregate.fits(state) {
             return Ok(self.aggregate.result(state));
         }
+
         let (name, kind) = (self.name(), &self.result);
         let wider = match *kind {
             SqlType::Integer => SqlType::Bigint,
@@ -140,8 +149,8 @@ impl Used {
     }
 
     pub(crate) fn arguments<'a>(&'a self, row: &'a [Value]) -> impl Iterator<Item = Value> + 'a {
-        self.arguments.iter().map(|(one, cast)| {
-            let value = one.evaluate(row);
+        self.arguments.iter().map(|(argument, cast)| {
+            let value = argument.evaluate(row);
             match cast {
                 Some(cast) => cast(&value).unwrap_or_default(),
                 None => value,
@@ -154,9 +163,11 @@ impl Used {
 pub(crate) struct Totals(pub(crate) Vec<Used>);
 
 impl Totals {
-    /// `copies` is the number of windows that the row is added to.
+    /// Evaluates the arguments of all calls for a row, within the budget. `copies` is the number of windows that the
+    /// row is added to.
     pub(super) fn arguments(&self, row: &Row, copies: usize) -> Result<Row, Exceeded> {
-        let kinds = self.0.iter().flat_map(|used| &used.arguments).map(|(one, _)| one.kind.as_ref());
+        let kinds =
+            self.0.iter().flat_map(|used| &used.arguments).map(|(argument, _)| argument.kind.as_ref());
         let mut arguments = Vec::new();
         budget::build_row(&mut arguments, self.0.iter().flat_map(|used| used.arguments(&row.0)), kinds)?;
         if copies > 1 {
@@ -184,14 +195,17 @@ impl Totals {
         Row(self.0.iter().map(|used| used.aggregate.initial()).collect())
     }
 
-    /// The initial states, marked by one more value, which [`Self::results`] keeps and every change removes. HAVING sees them
-    /// as the old row of a new group, and must not report its errors.
+    /// Returns the initial states with one extra value as a marker, which [`Self::results`] keeps and every change
+    /// removes.
+    /// HAVING sees these states as the old row of a new group, and must not report errors for that row.
     pub(super) fn before_first_record(&self) -> Row {
         let mut states = self.initial();
         states.0.push(Value::Null);
         states
     }
 
+    /// Calls `change` for each aggregate with its state and its own share of the arguments, and returns the new
+    /// states.
     fn changed(
         &self,
         arguments: &Row,
@@ -199,12 +213,12 @@ impl Totals {
         mut change: impl FnMut(&Used, Value, &[Value]) -> Value,
     ) -> Row {
         let mut rest = &arguments.0[..];
-        let one = |(used, state): (&Used, Value)| {
+        let change_state = |(used, state): (&Used, Value)| {
             let (own, others) = rest.split_at(used.arguments.len());
             rest = others;
             change(used, state, own)
         };
-        Row(self.0.iter().zip(states.0).map(one).collect())
+        Row(self.0.iter().zip(states.0).map(change_state).collect())
     }
 
     /// Whether the arguments of [`Self::add`] must end with the row's sequence number.
@@ -230,7 +244,7 @@ impl Totals {
         Row(self.0.iter().zip(pairs).map(|(used, (a, b))| used.aggregate.merge(a, b)).collect())
     }
 
-    /// The row that SELECT sees.
+    /// Returns the row that SELECT sees: the results, the window bounds if any, and the groups.
     pub(crate) fn results(&self, key: &Key, window: Option<(i64, i64)>, states: &Row) -> Result<Row> {
         let mut row = Vec::with_capacity(self.0.len() + 2 + key.columns.len());
         for (used, state) in self.0.iter().zip(&states.0) {

@@ -1,8 +1,9 @@
 //! COUNT_DISTINCT with one store entry for each group and value, so that a record costs the same however large its group is.
 //!
-//! Time is cut into panes, which no window boundary crosses; without windows there is one. A step before the aggregate stores the
-//! panes in which each value has occurred, and passes on the nearest ones in place of the value. The aggregate does not know its
-//! window, only the first and last pane that it has seen. That is enough: it has seen every pane between them.
+//! Time is cut into panes, which no window boundary crosses; without windows there is a single pane. A step before the
+//! aggregate stores the panes in which each value has occurred, and passes on the nearest such panes in place of the
+//! value. The aggregate does not know its window, only the first and last pane that it has seen. Those two are enough,
+//! because every pane between them is in the window too.
 //!
 //! ```text
 //! argument  pane | nearest pane of the value up to it | nearest after it        state  count | first pane | last pane
@@ -20,7 +21,7 @@ use crate::data::sort_key;
 use crate::data::value::{Key, Row, Value};
 use crate::syntax::statement::{WindowClause, WindowKind};
 
-/// The step before the aggregate.
+/// The step before the aggregate, which stores the panes in which each value has occurred.
 #[derive(Clone)]
 pub(super) struct DistinctValues {
     store: String,
@@ -41,8 +42,8 @@ fn greatest_common_divisor(a: i64, b: i64) -> i64 {
 }
 
 impl DistinctValues {
-    /// Replaces each COUNT_DISTINCT, and returns the step that they then need. Sessions merge, so they have
-    /// [another store](super::session_values).
+    /// Replaces the aggregate of each COUNT_DISTINCT call, and returns the step that the replacements need. Returns
+    /// `None` for sessions, which can merge and therefore use [another store](super::session_values).
     pub(super) fn plan(totals: &mut Totals, window: Option<WindowClause>, store: String) -> Option<Self> {
         let grace_ms = window.and_then(|window| window.grace).unwrap_or(0);
         let panes = match window.map(|window| window.kind) {
@@ -53,6 +54,7 @@ impl DistinctValues {
                 Some(Panes { length_ms: greatest_common_divisor(size, advance), window_ms: size, grace_ms })
             }
         };
+
         let mut slots = Vec::new();
         let mut slot = 0;
         for call in &mut totals.0 {
@@ -65,7 +67,7 @@ impl DistinctValues {
         (!slots.is_empty()).then_some(Self { store, slots, panes })
     }
 
-    /// `arguments` must be in the partitions of their groups.
+    /// Adds the store and the step. The records of `arguments` must already be in the partitions of their groups.
     pub(super) fn build(self, arguments: &KStream<Key, Row>, builder: &Builder) -> KStream<Key, Row> {
         let store = self.store.clone();
         builder.streams.add_state_store(match self.panes {
@@ -79,7 +81,8 @@ impl DistinctValues {
         arguments.process_values(move || self.clone(), &[&store])
     }
 
-    /// Stores an occurrence, and returns the argument for it.
+    /// Stores an occurrence of a value. Returns its pane, and the value's nearest known panes up to and after that
+    /// pane.
     fn occur(
         &self,
         key: &Key,
@@ -94,6 +97,7 @@ impl DistinctValues {
             }
             return Ok([Some(0), earlier, None]);
         };
+
         let pane = timestamp - timestamp % panes.length_ms;
         let reach = panes.window_ms - panes.length_ms;
         let mut store = context.window_store::<Key, i32>(&self.store)?;
@@ -135,6 +139,7 @@ fn unpack(value: &Value) -> [Option<i64>; 3] {
     std::array::from_fn(|index| numbers.get(index)?.as_i64())
 }
 
+/// Counts a value unless the value has occurred in another of the panes that this window has seen.
 struct CountNew;
 
 impl Aggregate for CountNew {

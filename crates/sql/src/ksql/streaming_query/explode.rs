@@ -21,18 +21,20 @@ fn slot_name(place: usize) -> String {
     format!("\u{0}exploded{place}")
 }
 
-/// What an item of a function's result costs. The array that it comes from is charged already, unless it is a column.
+/// The budget that one item of a function's result costs. The array that the item comes from is already charged,
+/// unless it is a column.
 const LISTED_BYTES: usize = size_of::<Value>() / 2;
 
+/// Evaluates one table function for a row.
 type Lister = Box<dyn Fn(&[Value]) -> Vec<Value> + Send + Sync>;
 
 /// The table functions of a SELECT. Each appends a column.
 pub(crate) struct Explode {
     functions: Vec<Lister>,
-    /// The slots that they read.
+    /// The slots that the functions read.
     pub(crate) slots: Vec<usize>,
     pub(crate) shown: String,
-    /// Of the rows that they return.
+    /// The columns of the resulting rows.
     pub(crate) scope: Scope,
 }
 
@@ -63,7 +65,7 @@ impl Processor<Key, Row, Key, Row> for Exploding {
         let (Self(explode, guard), row) = (self, record.value.ok_or(NULL_VALUE)?);
         let (rows, start) = (guard.try_run(|| Ok(explode.rows(&row.0)))??, budget::output());
         for row in rows {
-            // A task holds all results of one record until the last is computed, so they share a budget.
+            // A task holds all results of one record until the last is computed, so the results share one budget.
             guard.budget.admit((budget::output() - start) as usize)?;
             context.forward(record.with_value(&row))?;
         }
@@ -104,7 +106,7 @@ pub(crate) fn extract(
             }
             _ => Ok(None),
         })?;
-        // A function alone has a generated name like any other expression.
+        // An unnamed item with a table function gets a generated name, like any other expression.
         if changed != *value && alias.is_none() && !is_field {
             *alias = Some(super::projection::GENERATED.to_owned());
         }
@@ -113,6 +115,8 @@ pub(crate) fn extract(
     if calls.is_empty() {
         return Ok(None);
     }
+
+    // Each call is compiled into a function that lists its values, and gets a slot after those of the input.
     let kinds = input.kinds();
     let mut explode =
         Explode { functions: Vec::new(), slots: Vec::new(), shown: shown.join(", "), scope: input.clone() };
@@ -125,6 +129,7 @@ pub(crate) fn extract(
         let arguments = arguments.iter().map(compiled).collect::<Result<Vec<_>>>()?;
         let kinds: Vec<_> = arguments.iter().map(|argument| argument.kind.clone()).collect();
         let ((function, kind), name) = (table_function(name, &kinds)?, name.clone());
+
         let result = kind.clone();
         explode.functions.push(Box::new(move |row| {
             let values: Vec<Value> = arguments.iter().map(|argument| argument.evaluate(row)).collect();

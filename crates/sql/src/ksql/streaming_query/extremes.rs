@@ -19,10 +19,10 @@ use crate::data::value::{Key, Row, Value};
 /// Returns the group of a row, and the arguments of all aggregates.
 type Entry = Arc<dyn Fn(&Row) -> (Key, Row) + Send + Sync>;
 
-/// The step before the aggregate.
+/// The step before the aggregate, which counts each group's values and replaces them by the group's current extremes.
 #[derive(Clone)]
 pub(super) struct Extremes {
-    /// By `group | slot | value`, with the extreme first: `value | count`.
+    /// The store that maps `group | slot | value` to `value | count`. The extreme of each group and slot sorts first.
     store: String,
     /// The positions of the values among the arguments.
     slots: Vec<(usize, Order)>,
@@ -41,7 +41,7 @@ pub(super) fn unpack(change: &Row) -> [Option<Row>; 2] {
 }
 
 impl Extremes {
-    /// Replaces each MIN and MAX, and returns the step that they then need.
+    /// Replaces the aggregate of each MIN and MAX call, and returns the step that the replacements need.
     pub(super) fn plan(totals: &mut Totals, name: &str) -> Option<Self> {
         let mut slots = Vec::new();
         let mut slot = 0;
@@ -88,6 +88,8 @@ impl Processor<Key, Row, Key, Row> for Extremes {
             let mut prefix = Vec::new();
             group.columns.iter().for_each(|value| sort_key::put(&mut prefix, value));
             sort_key::put_i64(&mut prefix, slot as i64);
+
+            // The count of the old value goes down, and the count of the new value goes up.
             for (arguments, difference) in change.iter().zip([-1, 1]) {
                 let Some(Row(arguments)) = arguments else { continue };
                 let mut key = prefix.clone();
@@ -97,6 +99,7 @@ impl Processor<Key, Row, Key, Row> for Extremes {
                 let entry = Row(vec![arguments[slot].clone(), Value::Bigint(count)]);
                 store.put(&key, (count > 0).then_some(&entry))?;
             }
+
             let first = store.first_with_prefix(&Bytes::from(prefix))?;
             let extreme = first.map_or(Value::Null, |(_, entry)| entry.0[0].clone());
             for arguments in change.iter_mut().flatten() {
@@ -111,7 +114,7 @@ impl Processor<Key, Row, Key, Row> for Extremes {
 #[derive(Clone)]
 struct Regroup {
     entry: Entry,
-    /// For each key of the table: `group | arguments`.
+    /// The store that maps each key of the table to its current `group | arguments`.
     store: String,
 }
 
@@ -127,6 +130,8 @@ impl Processor<Key, Row, Key, Row> for Regroup {
         let [old_group, mut old] = unpack(&store.get(key)?.unwrap_or_default());
         let stored = group.as_ref().map(|group| pack([Some(Row(group.columns.to_vec())), arguments.clone()]));
         store.put(key, stored.as_ref())?;
+
+        // A row that has left its group is retracted from the old group in a change of its own.
         if let Some(old_group) = old_group.map(|columns| Key::of(columns.0))
             && Some(&old_group) != group.as_ref()
         {
@@ -137,6 +142,7 @@ impl Processor<Key, Row, Key, Row> for Regroup {
     }
 }
 
+/// Stands in for MIN and MAX. The step before the aggregate has already put the extreme into the argument.
 struct LatestArgument;
 
 impl Aggregate for LatestArgument {

@@ -1,6 +1,7 @@
 //! Closes the windows of EMIT FINAL while no records arrive: event time then advances with the clock.
 //!
-//! A step before the aggregate, in its only partition, sends heartbeats. They have a key without columns, whose results are dropped.
+//! A step before the aggregate, in the aggregate's only partition, sends heartbeats. A heartbeat has a key without
+//! columns, and the results for that key are dropped.
 
 use std::time::Duration;
 
@@ -21,9 +22,10 @@ const LAST_HEARTBEAT: i32 = 1;
 pub(super) struct IdleTimeout {
     store: String,
     timeout_ms: i64,
-    /// More than this after a record, all its windows are closed.
+    /// All windows of a record are closed once event time is more than this far past the record.
     open_ms: i64,
-    /// It counts ticks, so that the time in which the task was stopped or blocked is not taken for idle.
+    /// The time since the last record. This is counted in ticks, so that time in which the task was stopped or blocked
+    /// does not count as idle.
     idle_ms: i64,
 }
 
@@ -76,12 +78,14 @@ impl Processor<Key, Row, Key, Row> for IdleTimeout {
         _: i64,
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
-        // The first tick can follow a record at once.
+        // The first tick can follow a record at once, so a tick counts only from the next tick on.
         let idle_ms = self.idle_ms;
         self.idle_ms += TICK_MS;
         if idle_ms < self.timeout_ms {
             return Ok(());
         }
+
+        // A heartbeat advances event time no further than is needed to close the windows of the last record.
         let mut store = context.key_value_store::<i32, i64>(&self.store)?;
         let Some(last_record) = store.get(&LAST_RECORD)? else { return Ok(()) };
         let time = last_record.saturating_add(idle_ms.min(self.open_ms.saturating_add(1)));

@@ -42,7 +42,9 @@ fn ms(millis: i64) -> Duration {
 /// Makes the row of a joined pair.
 #[derive(Clone)]
 struct Pair {
+    /// The number of slots of the left side.
     left: usize,
+    /// The number of slots of the right side.
     right: usize,
     /// Each side's expression for the key, if no column holds it.
     synthetic: Option<(Compiled, Compiled)>,
@@ -100,7 +102,7 @@ fn join_word(kind: JoinKind) -> &'static str {
 
 pub(super) struct Join {
     pub(super) sides: [Relation; 2],
-    /// Only in a plan of version 1.
+    /// How each side is moved to the partitions of the other. Only a plan of version 1 has such routes.
     routes: [Option<Route>; 2],
     kind: JoinKind,
     method: Method,
@@ -109,7 +111,7 @@ pub(super) struct Join {
     residual: Option<Compiled>,
     /// The store for the result of an inner foreign-key join, except in a plan of version 1.
     result_store: Option<String>,
-    /// Whether its foreign key is computed, and so can overflow.
+    /// Whether the foreign key is a computed expression, which can overflow.
     checks_foreign_key: bool,
 }
 
@@ -123,7 +125,17 @@ enum Method {
     ForeignKey(Vec<Compiled>),
 }
 
+/// Where a join holds its rows, and how far that moves them in time.
+struct Timing {
+    route: plan::Route,
+    /// See [`Output::time_spread`].
+    time_spread: i64,
+    /// See [`Output::delay`].
+    delay: i64,
+}
+
 impl Planner<'_> {
+    /// Plans one join. `is_chained` says that the left input is the result of an earlier join of the same FROM clause.
     pub(super) fn join(
         &mut self,
         mut left_input: Relation,
@@ -131,80 +143,33 @@ impl Planner<'_> {
         join: &statement::Join,
         is_chained: bool,
     ) -> Result<Relation> {
-        let (left, right, is_legacy) = (&left_input.output, &right_input.output, self.catalog.is_legacy());
+        let (left, right) = (&left_input.output, &right_input.output);
         if left.scope.sources().iter().any(|source| right.scope.sources().contains(source)) {
             return Err(Error::statement("Each side of a join needs a name of its own: give one an alias")
                 .at(join.right.at.0));
         }
+
         let mut scope = Scope(left.scope.0.iter().chain(&right.scope.0).cloned().collect());
-        let Condition { keys: on, mut residual } =
+        let Condition { keys: on, residual } =
             join_condition::split((left, right), &scope, &join.on, self.catalog)?;
         let (of_left, of_right): (Vec<_>, Vec<_>) =
-            on.iter().map(|one| (one.left.clone(), one.right.clone())).unzip();
+            on.iter().map(|equality| (equality.left.clone(), equality.right.clone())).unzip();
         let (is_left_key, is_right_key) = (left.has_keys(&of_left), right.has_keys(&of_right));
         check_sides(left, right, join, is_right_key)?;
+
+        // A side that is not keyed by its join expressions gets them as a new key. A left table keeps its key, and is
+        // joined by foreign key instead.
         let is_foreign = left.is_table() && !is_left_key;
         let new_keys = [
             (!left.is_table() && !is_left_key).then_some(&of_left[..]),
             (!is_right_key).then_some(&of_right[..]),
         ];
-        if !is_foreign && new_keys == [None; 2] && !is_legacy {
-            placement::check_partition_counts(left, right, self.catalog)?;
-        }
-        if left.windowing.is_some() && new_keys[0].is_some()
-            || right.windowing.is_some() && new_keys[1].is_some()
-        {
-            return Err(Error::statement("Implicit repartitioning of windowed sources is not supported."));
-        }
-        if !is_legacy && !is_foreign {
-            check_windows(left, right)?;
-        }
-        if self.catalog.plan_version().validates_windows() && left.windowing.is_some() && !is_foreign {
-            let note = check_window_equalities(left, right, &scope, &mut residual, join.kind)?;
-            self.notes.extend(note.map(str::to_owned));
-        }
-        if is_left_key && self.catalog.plan_version().checks_optional_join_keys() {
-            // The record has a key also where this column of an earlier outer join is null.
-            let optional = left.keys.iter().zip(&of_left).filter(|(key, value)| key.optional.contains(value));
-            residual
-                .extend(optional.map(|(_, value)| {
-                    Expression::Not(Box::new(Expression::IsNull(Box::new(value.clone()))))
-                }));
-        }
-        if let Some(within) = join.within.filter(|_| left.time_spread > 0) {
-            let on = scope.condition(&join.on, "JOIN ON", self.catalog)?.0;
-            residual.push(join_time::condition(&scope, left.scope.0.len(), &on, within)?);
-        }
-        let residual = residual.into_iter().reduce(|a, b| Expression::And(Box::new(a), Box::new(b)));
-        if left.is_table() {
-            for expression in of_left.iter().chain(&residual) {
-                self.note_volatile(expression, "A join of tables");
-            }
-        }
-        let residual = residual.map(|residual| scope.compile(&residual)).transpose()?;
+        self.check_keys(left, right, new_keys, is_foreign)?;
+
+        let residual =
+            self.residual_condition((left, right), &scope, join, residual, &of_left, is_left_key)?;
         let mut method = method(left, right, join, is_foreign.then_some(&of_left), is_chained)?;
-        let mut route = plan::Route::ByKey;
-        let is_eager = self.properties.is(EAGER_OUTER_JOIN, false)
-            && join.within.is_some_and(|within| within.grace.is_none())
-            && left.delay.max(right.delay) == 0;
-        let holds_unmatched = join.kind != JoinKind::Inner && !is_eager;
-        if let Method::Within(within) = &mut method
-            && holds_unmatched
-            && self.catalog.plan_version().waits_in_one_partition()
-        {
-            self.notes.extend(within.grace.is_none().then(|| DEFAULT_GRACE.to_owned()));
-            (within.grace, route) = (within.grace.or(Some(GRACE)), plan::Route::OnePartition);
-        }
-        if right.is_table() && !left.is_table() {
-            self.notes.extend(join_time::order_note(left, right).map(str::to_owned));
-            self.notes.extend(join_time::lookup_note(&self.reads).map(str::to_owned));
-        }
-        let (time_spread, delay) = match &mut method {
-            Method::Within(within) if self.catalog.plan_version().widens_join_windows() => {
-                join_time::widen(within, holds_unmatched, left, right, GRACE)
-            }
-            _ => (left.time_spread, left.delay),
-        };
+        let Timing { route, time_spread, delay } = self.timing(left, right, join, &mut method);
         if join.kind == JoinKind::Full && (on.len() > 1 || residual.is_some() && left.is_table()) {
             return Err(Error::statement(format!(
                 "Invalid join condition: a FULL OUTER JOIN of tables has one row for each key, so it supports only one \
@@ -213,38 +178,12 @@ impl Planner<'_> {
             )));
         }
 
-        let width = scope.0.len();
-        let keys = match is_foreign {
-            true => left.keys.clone(),
-            false => result_keys(left, is_left_key, &on, join.kind, &mut scope),
-        };
-        // The synthetic key of an earlier join is no longer a column.
-        for (place, slot) in scope.0[..width].iter_mut().enumerate() {
-            if slot.part == Part::Synthetic && !keys[0].candidates.contains(&Expression::Slot(place)) {
-                slot.part = Part::Pseudo;
-                slot.name.clear();
-            }
-        }
-        let synthetic = match scope.0.len() > width {
-            true => Some((left.scope.compile(&on[0].left)?, right.scope.compile(&on[0].right)?)),
-            false => None,
-        };
-        let pair = Pair { left: left.scope.0.len(), right: right.scope.0.len(), synthetic };
+        let (keys, pair) = result_layout(left, right, &on, join.kind, is_left_key, &mut scope)?;
 
         let both = [(left, new_keys[0]), (right, new_keys[1])];
         let placement =
             if is_foreign { left.placement.clone() } else { Some(placement::common(both[0], both[1])) };
-        let mut routes = [None, None];
-        match &placement {
-            _ if self.catalog.plan_version().repartitions_store_inputs() => {}
-            // Subscriptions are sent to the partition that the right table's key format gives.
-            _ if is_foreign => right.placement.iter().for_each(Placement::rely_on),
-            Some(target) => {
-                let route = |side| Route::of(side, target, is_legacy, &self.guard);
-                routes = [route(both[0])?, route(both[1])?];
-            }
-            None => {}
-        }
+        let routes = self.version_1_routes(both, placement.as_ref(), is_foreign)?;
         let mut output = Output {
             scope,
             keys,
@@ -260,8 +199,9 @@ impl Planner<'_> {
         };
         let checks_foreign_key = is_foreign
             && self.catalog.plan_version().checks_join_overflow()
-            && of_left.iter().any(|one| !matches!(one, Expression::Slot(_)));
-        // A new key step counts them itself.
+            && of_left.iter().any(|expression| !matches!(expression, Expression::Slot(_)));
+
+        // A side that gets a new key has its null values counted by the step that sets the key.
         for (side, _) in
             [&mut left_input, &mut right_input].into_iter().zip(new_keys).filter(|(_, keys)| keys.is_none())
         {
@@ -276,6 +216,7 @@ impl Planner<'_> {
             [left_input, right_input]
         };
         output.partitioning = sides[0].output.partitioning;
+
         let (filter, residual) =
             if join.kind == JoinKind::Inner { (residual, None) } else { (None, residual) };
         let has_store = is_foreign
@@ -292,6 +233,7 @@ impl Planner<'_> {
             result_store,
             checks_foreign_key,
         }));
+
         let within = join
             .within
             .map(|within| format!(" within {} ms before and {} ms after", within.before, within.after));
@@ -302,8 +244,167 @@ impl Planner<'_> {
             None => joined,
         })
     }
+
+    /// Refuses sides whose partition counts or windows do not allow them to meet by key.
+    fn check_keys(
+        &self,
+        left: &Output,
+        right: &Output,
+        new_keys: [Option<&[Expression]>; 2],
+        is_foreign: bool,
+    ) -> Result<()> {
+        let is_legacy = self.catalog.is_legacy();
+        if !is_foreign && new_keys == [None; 2] && !is_legacy {
+            placement::check_partition_counts(left, right, self.catalog)?;
+        }
+        if left.windowing.is_some() && new_keys[0].is_some()
+            || right.windowing.is_some() && new_keys[1].is_some()
+        {
+            return Err(Error::statement("Implicit repartitioning of windowed sources is not supported."));
+        }
+        if !is_legacy && !is_foreign {
+            check_windows(left, right)?;
+        }
+        Ok(())
+    }
+
+    /// Compiles what a pair must satisfy besides equal keys: the rest of ON in `residual`, and the conditions that the join implies.
+    /// `of_left` are the left side's join expressions.
+    fn residual_condition(
+        &mut self,
+        (left, right): (&Output, &Output),
+        scope: &Scope,
+        join: &statement::Join,
+        mut residual: Vec<Expression>,
+        of_left: &[Expression],
+        is_left_key: bool,
+    ) -> Result<Option<Compiled>> {
+        let is_foreign = left.is_table() && !is_left_key;
+        if self.catalog.plan_version().validates_windows() && left.windowing.is_some() && !is_foreign {
+            let note = check_window_equalities(left, right, scope, &mut residual, join.kind)?;
+            self.notes.extend(note.map(str::to_owned));
+        }
+
+        // A record has a key even where the key's column from an earlier outer join is null, and a null must not match.
+        if is_left_key && self.catalog.plan_version().checks_optional_join_keys() {
+            for (key, value) in left.keys.iter().zip(of_left) {
+                if key.optional.contains(value) {
+                    residual.push(Expression::Not(Box::new(Expression::IsNull(Box::new(value.clone())))));
+                }
+            }
+        }
+
+        // After an earlier join of streams the window is widened, so WITHIN itself is checked on each pair.
+        if let Some(within) = join.within.filter(|_| left.time_spread > 0) {
+            let on = scope.condition(&join.on, "JOIN ON", self.catalog)?.0;
+            residual.push(join_time::condition(scope, left.scope.0.len(), &on, within)?);
+        }
+
+        let residual = residual.into_iter().reduce(|a, b| Expression::And(Box::new(a), Box::new(b)));
+        if left.is_table() {
+            for expression in of_left.iter().chain(&residual) {
+                self.note_volatile(expression, "A join of tables");
+            }
+        }
+        residual.map(|residual| scope.compile(&residual)).transpose()
+    }
+
+    /// Settles the grace period and the window of a join of streams in `method`, and adds the notes about timing.
+    fn timing(
+        &mut self,
+        left: &Output,
+        right: &Output,
+        join: &statement::Join,
+        method: &mut Method,
+    ) -> Timing {
+        let is_eager = self.properties.is(EAGER_OUTER_JOIN, false)
+            && join.within.is_some_and(|within| within.grace.is_none())
+            && left.delay.max(right.delay) == 0;
+        let holds_unmatched = join.kind != JoinKind::Inner && !is_eager;
+
+        // Unmatched rows wait for event time, which advances per partition, so they all wait in one partition.
+        let mut route = plan::Route::ByKey;
+        if let Method::Within(within) = &mut *method
+            && holds_unmatched
+            && self.catalog.plan_version().waits_in_one_partition()
+        {
+            if within.grace.is_none() {
+                self.notes.insert(DEFAULT_GRACE.to_owned());
+                within.grace = Some(GRACE);
+            }
+            route = plan::Route::OnePartition;
+        }
+
+        if right.is_table() && !left.is_table() {
+            self.notes.extend(join_time::order_note(left, right).map(str::to_owned));
+            self.notes.extend(join_time::lookup_note(&self.reads).map(str::to_owned));
+        }
+
+        let (time_spread, delay) = match method {
+            Method::Within(within) if self.catalog.plan_version().widens_join_windows() => {
+                join_time::widen(within, holds_unmatched, left, right, GRACE)
+            }
+            _ => (left.time_spread, left.delay),
+        };
+        Timing { route, time_spread, delay }
+    }
+
+    /// Returns how a plan of version 1 moves each side, given with its new key if any, to the `target` placement.
+    fn version_1_routes(
+        &self,
+        sides: [(&Output, Option<&[Expression]>); 2],
+        target: Option<&Placement>,
+        is_foreign: bool,
+    ) -> Result<[Option<Route>; 2]> {
+        if self.catalog.plan_version().repartitions_store_inputs() {
+            return Ok([None, None]);
+        }
+        if is_foreign {
+            // Subscriptions are sent to the partition that the right table's key format gives.
+            let (right, _) = sides[1];
+            right.placement.iter().for_each(Placement::rely_on);
+            return Ok([None, None]);
+        }
+
+        let Some(target) = target else { return Ok([None, None]) };
+        let route = |side| Route::of(side, target, self.catalog.is_legacy(), &self.guard);
+        Ok([route(sides[0])?, route(sides[1])?])
+    }
 }
 
+/// Returns the key columns of a join's result, and how its rows are built. `scope` has the slots of both sides, and gets a synthetic
+/// key column if none of them holds the key.
+fn result_layout(
+    left: &Output,
+    right: &Output,
+    on: &[Equality],
+    kind: JoinKind,
+    is_left_key: bool,
+    scope: &mut Scope,
+) -> Result<(Vec<KeyColumn>, Pair)> {
+    let width = scope.0.len();
+    let is_foreign = left.is_table() && !is_left_key;
+    let keys = match is_foreign {
+        true => left.keys.clone(),
+        false => result_keys(left, is_left_key, on, kind, scope),
+    };
+
+    // The synthetic key of an earlier join is no longer a column, unless it still holds the key.
+    for (place, slot) in scope.0[..width].iter_mut().enumerate() {
+        if slot.part == Part::Synthetic && !keys[0].candidates.contains(&Expression::Slot(place)) {
+            slot.part = Part::Pseudo;
+            slot.name.clear();
+        }
+    }
+
+    let synthetic = match scope.0.len() > width {
+        true => Some((left.scope.compile(&on[0].left)?, right.scope.compile(&on[0].right)?)),
+        false => None,
+    };
+    Ok((keys, Pair { left: left.scope.0.len(), right: right.scope.0.len(), synthetic }))
+}
+
+/// Refuses the combinations of streams and tables that cannot be joined.
 fn check_sides(left: &Output, right: &Output, join: &statement::Join, is_right_key: bool) -> Result<()> {
     if left.is_table() && !right.is_table() {
         let (left, right) = (left.scope.sources().join(", "), right.scope.sources().join(", "));
@@ -339,8 +440,9 @@ fn check_windows(left: &Output, right: &Output) -> Result<()> {
     }
 }
 
-/// The window is part of the key, so only rows of equal windows meet. A join that compares window bounds must say so. Returns a
-/// note for a join of tables that does not mention them.
+/// Checks the conditions on window bounds. The window is part of the key, so only rows of equal windows meet, and a
+/// join that compares the bounds must equate them.
+/// Returns a note for a join with a table that does not compare the bounds.
 fn check_window_equalities(
     left: &Output,
     right: &Output,
@@ -357,6 +459,7 @@ fn check_window_equalities(
             "Incompatible windowed subqueries: their windows must have the same size.",
         ));
     }
+
     let is_left = |slot: usize| slot < left.scope.0.len();
     let is_bound = |slot: &usize| crate::data::schema::is_window_bound(&scope.0[*slot].name);
     let equates = |condition: &Expression, bound: &str| {
@@ -369,6 +472,7 @@ fn check_window_equalities(
             .iter()
             .all(|side| condition.slots().into_iter().filter(is_bound).any(|slot| is_left(slot) == *side))
     };
+
     let bounds = if size(left).is_some() { &["WINDOWSTART"][..] } else { &["WINDOWSTART", "WINDOWEND"] };
     if !residual.iter().any(compares_bounds) {
         return Ok(right.is_table().then_some(EQUAL_WINDOWS));
@@ -381,11 +485,15 @@ fn check_window_equalities(
              both sides."
         )));
     }
+
+    // A FULL OUTER JOIN of tables allows no residual condition, and the key already ensures these equalities.
     residual
         .retain(|condition| kind != JoinKind::Full || !bounds.iter().any(|bound| equates(condition, bound)));
     Ok(None)
 }
 
+/// Chooses how matches are found, or refuses the join. `foreign_key` is given if a left table is joined by something
+/// other than its key.
 fn method(
     left: &Output,
     right: &Output,
@@ -443,6 +551,7 @@ fn result_keys(
                 ..KeyColumn::new(Expression::Null, on.kind.clone())
             },
         };
+
         let right = on.right.map_slots(|slot| slot + left.scope.0.len());
         match kind {
             JoinKind::Left => key.optional.push(right.clone()),
@@ -454,6 +563,7 @@ fn result_keys(
         } else {
             key.equal.push(right)
         }
+
         if kind == JoinKind::Full || key.candidates.is_empty() {
             // Either side may be null, so neither side's column is the key.
             key = KeyColumn::new(Expression::Slot(scope.0.len()), on.kind.clone());
@@ -493,6 +603,7 @@ impl Join {
             }
             _ => left,
         };
+
         let residual =
             residual.map(|condition| Residual::new(condition, &builder.guard, [pair.left, pair.right]));
         let matches = residual.clone().map(|residual| {
@@ -507,6 +618,7 @@ impl Join {
                 right.filter(|right| own_matches.as_ref().is_none_or(|matches| matches(left, right))),
             )
         };
+
         let joined = match (left, right, method) {
             (Flow::Stream(a), Flow::Stream(b), Method::Within(within)) => {
                 Flow::Stream(streams(&a, &b, within, kind, pair, matches))
@@ -542,6 +654,7 @@ impl Join {
             (Flow::Table(a), Flow::Table(b), _) => Flow::Table(tables(&a, &b, kind, pair, matches)),
             _ => unreachable!("the planner has checked the sides"),
         };
+
         Ok(match residual {
             Some(residual) => residual.checked(joined),
             None => joined,
@@ -566,6 +679,7 @@ fn streams(
         }
     };
     let (forward, reversed) = (windows(before, after), windows(after, before));
+
     match (kind, matches) {
         (JoinKind::Inner, _) => a.join(b, forward, move |l, r| pair.row(Some(l), Some(r))),
         (JoinKind::Left, None) => a.left_join(b, forward, move |l, r| pair.row(Some(l), r)),

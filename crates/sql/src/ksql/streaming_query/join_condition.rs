@@ -16,15 +16,15 @@ pub(super) struct Equality {
 }
 
 pub(super) struct Condition {
-    /// One for each column of the join's key.
+    /// One equality for each column of the join's key.
     pub(super) keys: Vec<Equality>,
-    /// Over both sides.
+    /// The other conditions, over the slots of both sides.
     pub(super) residual: Vec<Expression>,
 }
 
 const SAME_SOURCE: &str = "Each side of the join must reference exactly one source and not the same source.";
 
-/// Refuses `a.x = a.y`. This is checked for all joins first, because it is a typing error whatever the sources are.
+/// Refuses `a.x = a.y`. All joins of a query are checked first, because this is a typo whatever the sources are.
 pub(super) fn check_sides(on: &Expression) -> Result<()> {
     if let Expression::Compare(Comparison::Equal, a, b) = on
         && let (Expression::Column { source: Some(left), .. }, Expression::Column { source: Some(right), .. }) =
@@ -38,7 +38,8 @@ pub(super) fn check_sides(on: &Expression) -> Result<()> {
     Ok(())
 }
 
-/// Chooses the equalities with the right side's key columns if that is a table, and otherwise the first one.
+/// Splits `on`. The join's key is the equalities with the right side's key columns if that side is a table, and
+/// otherwise the first equality.
 pub(super) fn split(
     (left, right): (&Output, &Output),
     both: &Scope,
@@ -50,6 +51,8 @@ pub(super) fn split(
         Expression::Column { source: Some(source), at, .. } => both.check_source(source, at.0).map(|()| None),
         _ => Ok(None),
     })?;
+
+    // If no conjunct is a valid equality, a specific error is preferred to the general error that there is none.
     let conjuncts = if matches!(on, Expression::And(..)) { on.clone().conjuncts() } else { vec![on.clone()] };
     let all: Vec<_> = conjuncts.iter().map(|part| equality((left, right), both, part, catalog)).collect();
     let Some(first) = all.iter().position(Result::is_ok) else {
@@ -58,10 +61,10 @@ pub(super) fn split(
             .min_by_key(|error| error.message.contains(NO_EQUALITY))
             .unwrap_or_else(|| no_equality(on)));
     };
-    let of_key = right
-        .keys
-        .iter()
-        .map(|key| all.iter().position(|one| one.as_ref().is_ok_and(|one| key.is(&one.right))));
+
+    let of_key = right.keys.iter().map(|key| {
+        all.iter().position(|parsed| parsed.as_ref().is_ok_and(|equality| key.is(&equality.right)))
+    });
     let chosen =
         of_key.collect::<Option<Vec<_>>>().filter(|_| right.is_table()).unwrap_or_else(|| vec![first]);
     let others = conjuncts.iter().enumerate().filter(|(place, _)| !chosen.contains(place));
@@ -81,6 +84,8 @@ fn no_equality(on: &Expression) -> Error {
     ))
 }
 
+/// Reads `on` as an equality between an expression over the left side and an expression of the same type over the
+/// right side.
 fn equality(
     (left, right): (&Output, &Output),
     both: &Scope,
@@ -100,10 +105,12 @@ fn equality(
         }
         Ok((resolved, is_right))
     };
-    let (one, other) = (side(a)?, side(b)?);
-    let (of_left, of_right) = match (one.1, other.1) {
-        (false, true) => (one.0, other.0),
-        (true, false) => (other.0, one.0),
+
+    let (first, is_first_right) = side(a)?;
+    let (second, is_second_right) = side(b)?;
+    let (of_left, of_right) = match (is_first_right, is_second_right) {
+        (false, true) => (first, second),
+        (true, false) => (second, first),
         (true, true) => return Err(Error::statement(SAME_SOURCE)),
         (false, false) => {
             let name = right.scope.sources().first().copied().unwrap_or_default();
@@ -112,6 +119,7 @@ fn equality(
             )));
         }
     };
+
     let of_right = of_right.map_slots(|slot| slot - border);
     match (left.scope.compile(&of_left)?.kind, right.scope.compile(&of_right)?.kind) {
         (Some(a), Some(b)) if a == b => Ok(Equality { left: of_left, right: of_right, kind: a }),

@@ -1,4 +1,5 @@
-//! Overflow in the expressions of a join. The callbacks of a join cannot fail, so a step next to it does.
+//! Detects overflows in the expressions of a join. The callbacks of a join cannot fail, so a separate step next to the
+//! join fails instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,9 +15,9 @@ use crate::expression::Compiled;
 pub(super) struct Residual {
     condition: Compiled,
     guard: Guard,
-    /// The slots of the left and the right side end here.
+    /// Where the slots of the left side and of the right side end.
     ends: [usize; 2],
-    /// Until then, no result needs a second look.
+    /// Whether the condition has overflowed for any pair. Until it has, no result needs to be evaluated again.
     has_overflowed: AtomicBool,
 }
 
@@ -30,7 +31,8 @@ impl Residual {
         })
     }
 
-    /// A pair that overflows is a match, so that it reaches [`Self::checked`], and neither row is emitted as unmatched.
+    /// Evaluates the condition. A pair that overflows counts as a match, so that it reaches [`Self::checked`] and
+    /// neither row is emitted as unmatched.
     pub(super) fn holds(&self, pair: &Row) -> bool {
         let outcome = self.guard.budget.run(|| self.condition.holds(&pair.0));
         self.guard.problems.collect();
@@ -43,14 +45,15 @@ impl Residual {
         }
     }
 
-    /// Adds the step that stops the query at such a pair, or skips the pair if the result is a stream.
+    /// Adds the step that stops the query at a pair whose condition overflows, or skips the pair if the result is a
+    /// stream.
     pub(super) fn checked(self: Arc<Self>, joined: Flow) -> Flow {
         if !self.guard.plan_version.checks_join_overflow() {
             return joined;
         }
         joined.filtered(move |row| {
             let [left, right] = self.ends;
-            // A side that is present has a ROWTIME.
+            // A side that is present has a ROWTIME, so it is never all null.
             let is_pair =
                 || [&row.0[..left], &row.0[left..right]].iter().all(|side| !side.iter().all(Value::is_null));
             if self.has_overflowed.load(Ordering::Relaxed) && is_pair() {
@@ -68,10 +71,11 @@ pub(super) fn checked_foreign_key(table: Flow, columns: &[Compiled], guard: &Gua
     table.filtered(move |row| fits(&guard, &columns, row))
 }
 
+/// Whether the expressions can be evaluated for the row within the budget and without an overflow.
 fn fits(guard: &Guard, expressions: &[Compiled], row: &Row) -> Result<bool, BoxError> {
     let outcome = guard.try_run(|| {
         expressions.iter().for_each(|expression| drop(expression.evaluate(&row.0)));
-        // The join has its own errors reported.
+        // The join evaluates the same expressions and reports their errors, so the errors are discarded here.
         crate::expression::problems();
         Ok(())
     })?;

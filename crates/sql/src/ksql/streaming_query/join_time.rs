@@ -12,7 +12,8 @@ use crate::ksql::catalog::Source;
 use crate::syntax::expression::{Arithmetic, At, Expression};
 use crate::syntax::statement::{Kind, Within};
 
-/// Returns WITHIN as a condition on a pair. It is measured from the first left source that `on` names and that has a row.
+/// Returns WITHIN as a condition on a pair. The interval is measured from the first left source that `on` names and
+/// that has a row.
 ///
 /// `both` has the slots of both sides, of which the first `left` are those of the left one.
 pub(crate) fn condition(both: &Scope, left: usize, on: &Expression, within: Within) -> Result<Expression> {
@@ -22,6 +23,7 @@ pub(crate) fn condition(both: &Scope, left: usize, on: &Expression, within: With
     let (false, Some(right)) = (of_left.is_empty(), of_right.first()) else {
         return Err(Error::statement("WITHIN needs the column ROWTIME: select it in the subquery."));
     };
+
     let is_named = |time: &usize| on.slots().iter().any(|slot| both.0[*slot].source == both.0[*time].source);
     let is_any_named = of_left.iter().any(is_named);
     let mut arguments: Vec<_> = of_left
@@ -33,6 +35,7 @@ pub(crate) fn condition(both: &Scope, left: usize, on: &Expression, within: With
         1 => arguments.remove(0),
         _ => Expression::Call { name: "COALESCE".to_owned(), arguments, at: At::default() },
     };
+
     let bound = |how, millis| {
         Box::new(Expression::Arithmetic(how, Box::new(time.clone()), Box::new(Expression::Bigint(millis))))
     };
@@ -54,7 +57,8 @@ pub(super) fn widen(
     let delay = left.delay.max(right.delay);
     within.before = within.before.saturating_add(left.time_spread);
     if delay > 0 {
-        // A held row leaves with the next record of its join. The second half covers a gap until then.
+        // A held row leaves only with the next record of its join. The delay is doubled to cover a gap until that
+        // record.
         within.grace = Some(within.grace.unwrap_or(default_grace).saturating_add(delay.saturating_mul(2)));
     }
     let reach = within.before.max(within.after);
@@ -63,7 +67,8 @@ pub(super) fn widen(
     (left.time_spread.saturating_add(reach), delay.max(own_delay))
 }
 
-/// A table has only its latest rows, so a note is due if it does not advance together with the stream.
+/// Returns a note if the table does not advance together with the stream, which matters because a table has only its
+/// latest rows.
 pub(super) fn order_note(stream: &Output, table: &Output) -> Option<&'static str> {
     if table.is_unordered {
         return Some(
@@ -77,12 +82,15 @@ pub(super) fn order_note(stream: &Output, table: &Output) -> Option<&'static str
     )
 }
 
-/// Inputs are merged by time, so a note is due if a stream has event times and a table only the times of its writes.
+/// Returns a note if a stream has event times and a table has only the times of its writes, which matters because
+/// inputs are merged by time.
 pub(super) fn lookup_note(sources: &[Arc<Source>]) -> Option<&'static str> {
-    let has_event_time = sources.iter().any(|one| one.kind == Kind::Stream && one.timestamp.is_some());
-    let lacks_it =
-        |one: &Arc<Source>| one.kind == Kind::Table && one.timestamp.is_none() && !one.is_filled_by_query;
-    (has_event_time && sources.iter().any(lacks_it)).then_some(
+    let has_event_time =
+        sources.iter().any(|source| source.kind == Kind::Stream && source.timestamp.is_some());
+    let lacks_event_time = |source: &Arc<Source>| {
+        source.kind == Kind::Table && source.timestamp.is_none() && !source.is_filled_by_query
+    };
+    (has_event_time && sources.iter().any(lacks_event_time)).then_some(
         "An event of a backlog misses the table rows that were written after its TIMESTAMP. To join those, give the table a \
          TIMESTAMP column with the time from which each row applies.",
     )

@@ -31,7 +31,7 @@ fn is_protobuf(format: Format) -> bool {
 }
 
 fn count_nulls(values: &[Value]) -> usize {
-    let one = |value: &Value| match value {
+    let nulls_in = |value: &Value| match value {
         Value::Null => 1,
         Value::Array(items) | Value::Struct(items) => count_nulls(items),
         Value::Map(entries) => {
@@ -39,7 +39,7 @@ fn count_nulls(values: &[Value]) -> usize {
         }
         _ => 0,
     };
-    values.iter().map(one).sum()
+    values.iter().map(nulls_in).sum()
 }
 
 /// Whether a reader of these bytes finds fewer nulls than were written.
@@ -89,7 +89,8 @@ impl Serde<Row> for Values {
         self.serde.drops_schema_id_header()
     }
 
-    /// The tombstone is still written, or a table would keep the key's previous row.
+    /// Reports a row that becomes a tombstone. The tombstone is still written, or a table would keep the key's
+    /// previous row.
     fn is_null(&self, row: &Row) -> bool {
         let is_null = self.serde.is_null(row);
         if is_null {
@@ -102,7 +103,7 @@ impl Serde<Row> for Values {
 struct Keys {
     serde: SerdeRef<Key>,
     format: Format,
-    /// In a table, the row would replace that of the other key.
+    /// Whether a row is left out if its key loses a null. In a table, such a row would replace the row of another key.
     skips: bool,
     problems: Arc<Problems>,
 }

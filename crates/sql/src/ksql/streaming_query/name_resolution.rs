@@ -74,10 +74,10 @@ impl Scope {
                 Err(Error::statement(format!("{clause} column '{shown}' cannot be resolved.{near}")).at(at))
             }
             ref all => {
-                let one = |place: &usize| {
+                let qualified = |place: &usize| {
                     format!("{}.{name}", self.0[*place].source.as_deref().unwrap_or_default())
                 };
-                let all: Vec<String> = all.iter().map(one).collect();
+                let all: Vec<String> = all.iter().map(qualified).collect();
                 Err(Error::statement(format!("Column '{name}' is ambiguous. Could be {}.", all.join(" or ")))
                     .at(at))
             }
@@ -124,11 +124,11 @@ impl Scope {
         catalog: &Catalog,
     ) -> Result<(Expression, Compiled)> {
         let resolved = self.resolve(&with_times(condition), clause, catalog)?;
-        let wrong = |error: Error| {
+        let in_clause = |error: Error| {
             let message = format!("Error in {clause} expression: {}", error.message);
             Error { message, ..error }
         };
-        let compiled = self.compile(&resolved).map_err(wrong)?;
+        let compiled = self.compile(&resolved).map_err(in_clause)?;
         if !matches!(compiled.kind, None | Some(SqlType::Boolean)) {
             let kind = crate::data::types::shown(compiled.kind.as_ref());
             return Err(Error::statement(format!(
@@ -138,7 +138,8 @@ impl Scope {
         Ok((resolved, compiled))
     }
 
-    /// `bound` are the arguments of lambdas around the expression.
+    /// Resolves an expression within lambdas. `bound` are the parameters of those lambdas, which hide columns of the
+    /// same name.
     fn resolve_inside(
         &self,
         expression: &Expression,
@@ -189,22 +190,23 @@ impl Scope {
 
 /// Parses strings that are compared with ROWTIME or window bounds as timestamps.
 pub(crate) fn with_times(expression: &Expression) -> Expression {
-    let is_time = |one: &Expression| matches!(one, Expression::Column { name, .. } if is_pseudo(name) && name != "ROWPARTITION" && name != "ROWOFFSET");
-    let moment = |one: &Expression| match one {
+    let is_time = |operand: &Expression| matches!(operand, Expression::Column { name, .. } if is_pseudo(name) && name != "ROWPARTITION" && name != "ROWOFFSET");
+    let as_millis = |operand: &Expression| match operand {
         Expression::Cast(value, SqlType::Timestamp) if matches!(**value, Expression::String(_)) => {
-            let Expression::String(text) = &**value else { return one.clone() };
-            timestamp(text).map_or_else(|_| one.clone(), Expression::Bigint)
+            let Expression::String(text) = &**value else { return operand.clone() };
+            timestamp(text).map_or_else(|_| operand.clone(), Expression::Bigint)
         }
-        Expression::String(text) => timestamp(text).map_or_else(|_| one.clone(), Expression::Bigint),
+        Expression::String(text) => timestamp(text).map_or_else(|_| operand.clone(), Expression::Bigint),
         other => other.clone(),
     };
+
     let changed = expression.rewrite::<std::convert::Infallible>(&mut |part| {
         Ok(match part {
             Expression::Compare(how, a, b) if is_time(a) || is_time(b) => {
-                Some(Expression::Compare(*how as Comparison, Box::new(moment(a)), Box::new(moment(b))))
+                Some(Expression::Compare(*how as Comparison, Box::new(as_millis(a)), Box::new(as_millis(b))))
             }
             Expression::Between(value, low, high) if is_time(value) => {
-                Some(Expression::Between(value.clone(), Box::new(moment(low)), Box::new(moment(high))))
+                Some(Expression::Between(value.clone(), Box::new(as_millis(low)), Box::new(as_millis(high))))
             }
             _ => None,
         })

@@ -10,13 +10,14 @@ use super::repartition::{NullKeys, rekeyed};
 use crate::error::Result;
 use crate::syntax::expression::Expression;
 
-/// In which partition a record is.
+/// What is known about the partition that each record is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Partitioning {
     Unknown,
-    /// In that of its key, in a repartition topic of this query.
+    /// Each record is in the partition of its key, in a repartition topic of this query.
     ByKey,
-    /// In that of some columns of its key. That serves a store, but not a join, so no input of a join has it.
+    /// Each record is in the partition of some columns of its key. That is enough for a store but not for a join, so
+    /// no input of a join is partitioned this way.
     ByPartOfKey,
 }
 
@@ -26,7 +27,7 @@ impl Planner<'_> {
         self.joins_above == 0 && self.catalog.plan_version().extends_keys_in_place()
     }
 
-    /// Repartitions records by the key that they have, unless they are in its partition.
+    /// Repartitions records by their current key, unless they are already in that key's partition.
     pub(super) fn in_partition_of_key(&mut self, relation: Relation, route: Route) -> Relation {
         let route = if self.catalog.plan_version().routes_repartitions() { route } else { Route::ByKey };
         if relation.output.partitioning != Partitioning::Unknown && route != Route::OnePartition
@@ -34,11 +35,12 @@ impl Planner<'_> {
         {
             return relation;
         }
+
         let name = self.next_name("Partition");
         let keys = relation.output.keys.iter().map(|key| relation.output.scope.shown(&key.candidates[0]));
         let detail = keys.collect::<Vec<_>>().join(", ");
         let mut relation = relation.then(|input| Node::Repartition(input, name, route));
-        // A later join needs as many partitions as its other side has.
+        // A single partition counts as unknown, because a later join needs as many partitions as its other side has.
         relation.output.partitioning =
             if route == Route::OnePartition { Partitioning::Unknown } else { Partitioning::ByKey };
         relation.labeled("Repartition", detail)
@@ -54,7 +56,8 @@ impl Planner<'_> {
         updates.then(|input| Node::Materialize(input, Some(store)))
     }
 
-    /// Prepares a stream for an aggregate, which repartitions it if it gets a new key.
+    /// Prepares a stream for an aggregate. The aggregate itself repartitions the stream if the stream gets a new key
+    /// here.
     pub(super) fn keyed_for_grouping(&self, mut stream: Relation, groups: &[Expression]) -> Result<Relation> {
         let output = &stream.output;
         let is_key = output.has_keys(groups) && output.windowing.is_none();
@@ -63,12 +66,16 @@ impl Planner<'_> {
             stream.count_null_values();
             return Ok(stream);
         }
-        // An outer join also passes on records without a key, which only a new key step counts.
+
+        // An outer join also passes on records without a key, and only the step that sets a new key counts those
+        // records.
         let is_exact = output.keys.iter().all(|key| key.optional.is_empty());
         if is_key && is_exact && output.partitioning == Partitioning::ByKey {
             stream.count_null_values();
             return Ok(stream);
         }
+
+        // If the groups include all key columns, the records of each group are already in one partition.
         let is_in_place = self.extends_keys_in_place()
             && is_exact
             && output.partitioning == Partitioning::ByKey
@@ -82,7 +89,7 @@ impl Planner<'_> {
         Ok(keyed)
     }
 
-    /// Prepares one side of a join. `new_keys` are given unless it is joined by its key.
+    /// Prepares one side of a join. `new_keys` is `None` if the side is joined by the key that it has.
     pub(super) fn keyed_for_join(
         &mut self,
         side: Relation,

@@ -1,7 +1,9 @@
-//! Where Kafka's default partitioner puts the keys of a topic. Plans of version 1 rely on that, and report other keys.
+//! Where Kafka's default partitioner puts the keys of a topic. Plans of version 1 rely on this placement, and report
+//! keys that are elsewhere.
 //!
-//! A partition follows from a key's bytes, so from its format. One side of a join stays where it is, and the other one is repartitioned by
-//! the bytes that the first has for the key. Repartition topics and stores keep the internal key encoding.
+//! A key's partition follows from its bytes, and so from its format. One side of a join stays where it is, and the
+//! other side is repartitioned by the bytes that the first side has for the key. Repartition topics and stores keep
+//! the internal key encoding.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,6 +55,7 @@ impl Placement {
                 source.schema.keys()[..],
                 [Field { kind: SqlType::Bytes | SqlType::Decimal { .. }, .. }]
             );
+
         Ok(Self {
             keys: key_serde(source, None)?,
             partitions: source.partitions,
@@ -82,12 +85,14 @@ impl Placement {
         }
     }
 
-    /// Returns a check that reports the records that state cannot use: without a key, or outside the partition that it relies on.
+    /// Returns a check that reports the records that a join or an aggregate cannot use: those without a key, and those
+    /// outside the partition that this placement gives their key.
     pub(super) fn check(&self, source: &Source, problems: Arc<Problems>) -> Check {
         const REMEDY: &str = "Create the query again, so that it repartitions its input, or with librdkafka set \
              partitioner=murmur2_random";
         let (placement, topic, count) = (self.clone(), source.topic.clone(), source.partitions.unwrap_or(1));
         let is_table = source.kind == Kind::Table;
+
         Arc::new(move |key, partition| {
             let (is_joined, is_grouped) =
                 (placement.is_relied_on.get().is_some(), placement.is_grouped.load(Ordering::Relaxed));
@@ -98,6 +103,7 @@ impl Placement {
                 }
                 return;
             };
+
             if count > 1
                 && (is_joined || is_grouped)
                 && let Ok(Some(bytes)) = placement.routing_key(key)
@@ -119,7 +125,7 @@ impl Placement {
     }
 }
 
-/// Takes a record's key and partition.
+/// Checks a record, given its key and its partition.
 pub(super) type Check = Arc<dyn Fn(Option<&Key>, i32) + Send + Sync>;
 
 static INTERNAL: std::sync::LazyLock<SerdeRef<Key>> = std::sync::LazyLock::new(Key::default_serde);
@@ -139,7 +145,7 @@ impl Serde<Key> for Placement {
     }
 }
 
-/// Changes nothing, but `process` makes the next stateful step repartition.
+/// A processor that changes nothing. Adding it with `process` makes the next stateful step repartition.
 struct Forward;
 
 impl Processor<Key, Row, Key, Row> for Forward {
@@ -176,11 +182,13 @@ type Side<'a> = (&'a Output, Option<&'a [Expression]>);
 
 /// Returns the placement of a join's result.
 pub(super) fn common(left: Side<'_>, right: Side<'_>) -> Placement {
-    // A table stays if it can: through a repartition topic its rows could arrive after the records that look them up.
+    // A table stays in place if possible, because through a repartition topic its rows could arrive after the records
+    // that look them up.
     if left.0.is_table() { own(left).or(own(right)) } else { own(right).or(own(left)) }
         .unwrap_or_else(Placement::internal)
 }
 
+/// Returns the placement that a side already has, unless the side gets a new key.
 fn own((output, new_keys): Side<'_>) -> Option<Placement> {
     output.placement.clone().filter(|_| new_keys.is_none())
 }

@@ -23,7 +23,7 @@ use crate::syntax::expression::Expression;
 /// An operator with its output.
 pub(crate) struct Relation {
     pub(super) node: Box<Node>,
-    /// Its line in EXPLAIN, unless it only serves the next operator.
+    /// The operator's name and detail in EXPLAIN. `None` for an operator that only serves the next operator.
     label: Option<(String, String)>,
     pub(super) output: Output,
 }
@@ -33,7 +33,7 @@ pub(super) enum Node {
     Scan(Scan),
     /// The records of a subquery's result, with the columns that a source would have.
     Subquery(Relation, Projection, Columns),
-    /// The table whose updates the records are, in the store of this name if it needs one.
+    /// Turns records into the table that they update. The name is that of the table's store, if it needs a store.
     Materialize(Relation, Option<String>),
     Filter(Relation, Compiled),
     Explode(Relation, Explode),
@@ -51,16 +51,17 @@ pub(super) enum Route {
     ByKey,
     /// Also drops an update of a table that another partition of the input has superseded.
     LatestUpdates,
-    /// Stream time advances only in a partition that gets records, so results that wait for it share one.
+    /// Sends all records to one partition. Stream time advances only in a partition that gets records, so results that
+    /// wait for stream time must share a partition.
     OnePartition,
 }
 
 /// What a record does to the rows before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Changes {
-    /// It adds a row: the relation is a stream.
+    /// Each record adds a row: the relation is a stream.
     Append,
-    /// It replaces or deletes the row of its key: the relation is a table.
+    /// Each record replaces or deletes the row of its key: the relation is a table.
     Update,
 }
 
@@ -69,19 +70,19 @@ pub(super) enum Changes {
 pub(super) enum Time {
     RecordTimestamp,
     Column(String),
-    /// Of the input record that caused the result.
+    /// The time of the input record that caused the result.
     Derived,
 }
 
 /// A key column.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyColumn {
-    /// The expressions that equal this column. The first that is selected gives it its name.
+    /// The expressions that equal this column. The first candidate that is selected gives the column its name.
     pub(crate) candidates: Vec<Expression>,
-    /// Further equal expressions, which never name it.
+    /// Further expressions that equal this column, but never give it a name.
     pub(crate) equal: Vec<Expression>,
-    /// Those of both lists that are null instead where an outer join has found no match. Not empty if the key
-    /// itself can be missing.
+    /// The expressions in `candidates` and `equal` that are null, unlike the key, where an outer join has found no
+    /// match. This list is also non-empty if the key itself can be missing.
     pub(crate) optional: Vec<Expression>,
     pub(crate) kind: SqlType,
 }
@@ -107,7 +108,7 @@ pub(super) struct Output {
     pub(super) time_spread: i64,
     /// For how much event time the query's own outer joins hold a row back.
     pub(super) delay: i64,
-    /// Whether its rows have passed a foreign-key join, for which no other input waits.
+    /// Whether the rows have passed a foreign-key join, for which no other input waits.
     pub(super) is_unordered: bool,
     pub(super) windowing: Option<Windowing>,
     pub(super) partitioning: Partitioning,
@@ -117,7 +118,7 @@ pub(super) struct Output {
     pub(super) key: Encoding,
     pub(super) value: Encoding,
     pub(super) partitions: Option<i32>,
-    /// Whether PARTITION BY changed its key.
+    /// Whether PARTITION BY has changed the key.
     pub(super) is_partitioned: bool,
 }
 
@@ -148,7 +149,8 @@ impl Relation {
         Self::new(node(self), output)
     }
 
-    /// Reports the records of a stream whose value is null, for an operator that drops them.
+    /// Makes the source of a stream report its records with a null value. Called for an operator that drops such
+    /// records.
     pub(super) fn count_null_values(&mut self) {
         match &mut *self.node {
             _ if self.output.is_table() => {}

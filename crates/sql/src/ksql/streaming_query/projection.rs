@@ -18,7 +18,7 @@ use crate::syntax::expression::Expression;
 use crate::syntax::print::quoted;
 use crate::syntax::statement::{Kind, SelectItem};
 
-/// Stands for an alias that must be generated. No user can write it.
+/// A placeholder for an alias that must be generated. No user can write this name.
 pub(super) const GENERATED: &str = "\u{0}generated";
 
 /// A result column, before key columns are determined.
@@ -111,7 +111,8 @@ pub(super) fn check_not_reserved(name: &str, at: usize) -> Result<()> {
     Err(Error::statement(message).at(at))
 }
 
-/// The items of a SELECT, stars expanded. `new_keys` are those of PARTITION BY. `free_names` lets columns be called ROWTIME and the like.
+/// Returns the items of a SELECT, with stars expanded. `new_keys` are the keys of PARTITION BY. `free_names` allows
+/// columns with reserved names such as ROWTIME.
 pub(crate) fn items(
     scope: &Scope,
     new_keys: Option<&[KeyColumn]>,
@@ -123,6 +124,7 @@ pub(crate) fn items(
     let mut names = Names { scope, next: 0 };
     let mut items: Vec<Item> = Vec::new();
     let mut width = RowWidth::default();
+
     for item in select {
         let first = items.len();
         match item {
@@ -157,15 +159,7 @@ pub(crate) fn items(
                     Some(alias) => alias.clone(),
                     None => match (value, &resolved) {
                         (_, Expression::Slot(slot)) => column_name(scope, *slot),
-                        (Expression::Field(_, field), _) => {
-                            let taken = |name: &str| {
-                                items.iter().any(|item| item.name == name)
-                                    || !scope.named(None, name).is_empty()
-                            };
-                            let numbered = (1..).map(|number| format!("{field}_{number}"));
-                            let mut all = std::iter::once(field.clone()).chain(numbered);
-                            all.find(|name| !taken(name)).unwrap_or_default()
-                        }
+                        (Expression::Field(_, field), _) => unused_name(field, &items, scope),
                         _ => names.generate(),
                     },
                 };
@@ -178,6 +172,15 @@ pub(crate) fn items(
         items[first..].iter().try_for_each(|item| width.add(&item.name, None))?;
     }
     Ok(items)
+}
+
+/// Returns the name of a struct's field, with a numeric suffix if an item or a column already has that name.
+fn unused_name(field: &str, items: &[Item], scope: &Scope) -> String {
+    let is_taken =
+        |name: &str| items.iter().any(|item| item.name == name) || !scope.named(None, name).is_empty();
+    let numbered = (1..).map(|number| format!("{field}_{number}"));
+    let mut candidates = std::iter::once(field.to_owned()).chain(numbered);
+    candidates.find(|name| !is_taken(name)).unwrap_or_default()
 }
 
 /// Returns a column's name, which is qualified if another source has the same one.
@@ -205,6 +208,8 @@ fn star(
     };
     let mut all: Vec<(String, Expression)> = Vec::new();
     let wanted = |slot: &Slot| source.is_none() || slot.source.as_deref() == source;
+
+    // After PARTITION BY, the new keys come first, followed by the remaining columns.
     if let Some(keys) = new_keys {
         for key in keys.iter().filter_map(|key| key.candidates.first()).filter(|_| source.is_none()) {
             match key {
@@ -223,14 +228,16 @@ fn star(
         }
         return all;
     }
+
+    // Otherwise a synthetic key comes first, and then each source's keys, window bounds and values.
     let mut take = |takes: &dyn Fn(&Slot) -> bool| {
         for (place, slot) in slots.iter().enumerate().filter(|(_, slot)| wanted(slot) && takes(slot)) {
             all.push((name(slot), Expression::Slot(place)));
         }
     };
     take(&|slot| slot.part == Part::Synthetic);
-    for one in scope.sources() {
-        let own = |slot: &Slot| slot.source.as_deref() == Some(one);
+    for alias in scope.sources() {
+        let own = |slot: &Slot| slot.source.as_deref() == Some(alias);
         take(&|slot| own(slot) && slot.part == Part::Key);
         if is_join || is_client {
             take(&|slot| own(slot) && is_window_bound(&slot.name) && slot.part == Part::Pseudo);
@@ -256,6 +263,7 @@ pub(super) fn assemble(
     scope: &Scope,
     is_client: bool,
 ) -> Result<Projection> {
+    // Each key column is matched with the items that select it. A persistent query must select it exactly once.
     let mut of_key: Vec<Option<usize>> = vec![None; items.len()];
     let mut fields: Vec<Field> = Vec::new();
     for (number, key) in keys.iter().enumerate() {
@@ -275,17 +283,9 @@ pub(super) fn assemble(
                 fields.push(Field { name: items[place].name.clone(), kind: key.kind.clone() });
             }
             [] => {
+                // An invalid item is reported first, because it may be the intended key.
                 items.iter().try_for_each(|item| compile_item(item, kinds, scope).map(drop))?;
-                let one = |key: &KeyColumn| {
-                    let shown: Vec<String> = key.candidates.iter().map(|one| scope.shown(one)).collect();
-                    shown.join(" or ")
-                };
-                let all: Vec<String> = keys.iter().map(one).collect();
-                return Err(Error::statement(format!(
-                    "Key missing from projection (ie, SELECT). The query must include the key {} in its projection (eg, SELECT {}...).",
-                    all.join(" and "),
-                    keys.iter().map(|key| scope.shown(&key.candidates[0])).collect::<Vec<_>>().join(", ")
-                )));
+                return Err(missing_key(keys, scope));
             }
             ref several => {
                 let names: Vec<String> = several.iter().map(|place| quoted(&items[*place].name)).collect();
@@ -296,6 +296,8 @@ pub(super) fn assemble(
             }
         }
     }
+
+    // The other items are the value columns. A client receives the key columns among the values.
     let (mut values, mut marks, mut width) = (Vec::new(), Vec::new(), RowWidth::default());
     for (item, of_key) in items.into_iter().zip(of_key) {
         if of_key.is_some() && !is_client {
@@ -310,6 +312,7 @@ pub(super) fn assemble(
             },
             _ => None,
         };
+
         let compiled = compile_item(&item, kinds, scope)?;
         let Some(kind) = compiled.kind.clone() else {
             let text = "Can't infer a type of null. Please explicitly cast it to a required type, e.g. CAST(null AS VARCHAR).";
@@ -328,6 +331,7 @@ pub(super) fn assemble(
         values.push((Field { name: item.name, kind }, compiled));
         marks.push(mark);
     }
+
     if values.is_empty() {
         return Err(Error::statement("The projection contains no value columns."));
     }
@@ -337,6 +341,20 @@ pub(super) fn assemble(
         marks: if is_client { marks } else { Vec::new() },
         initial_row: None,
     })
+}
+
+/// The error for a SELECT that lacks a key column.
+fn missing_key(keys: &[KeyColumn], scope: &Scope) -> Error {
+    let alternatives = |key: &KeyColumn| {
+        let shown: Vec<String> = key.candidates.iter().map(|candidate| scope.shown(candidate)).collect();
+        shown.join(" or ")
+    };
+    let all: Vec<String> = keys.iter().map(alternatives).collect();
+    Error::statement(format!(
+        "Key missing from projection (ie, SELECT). The query must include the key {} in its projection (eg, SELECT {}...).",
+        all.join(" and "),
+        keys.iter().map(|key| scope.shown(&key.candidates[0])).collect::<Vec<_>>().join(", ")
+    ))
 }
 
 /// The SELECT of a query without aggregates.
@@ -355,8 +373,8 @@ pub(super) fn project(
     assemble(items, &keys, &relation.scope.kinds(), &relation.scope, is_client)
 }
 
-/// A column of an outer join's missing side is null where the key is not, so it is a value. If no other column names the key, that
-/// is ROWKEY.
+/// Keeps the columns of an outer join's optional side from naming the key. Such a column is null where the key is not,
+/// so it must be a value. If no other selected column names the key, the key is called ROWKEY.
 fn without_optional_keys(mut keys: Vec<KeyColumn>, mut items: Vec<Item>) -> (Vec<KeyColumn>, Vec<Item>) {
     for (number, key) in keys.iter_mut().enumerate() {
         let is_selected = |key: &KeyColumn| items.iter().any(|item| key.candidates.contains(&item.value));
@@ -398,9 +416,11 @@ impl Processor<Windowed<Key>, Row, Key, Row> for Unwindow {
     }
 }
 
-/// Whether a table's projection has exceeded its budget for this row. Other results have at least one column.
+/// Whether a table's projection has exceeded its budget for this row. Such a row is empty; every other result has at
+/// least one column.
 ///
-/// A table's steps cannot drop a record, and a further step would renumber the stores of stored plans. So the next step drops it.
+/// A table's steps cannot drop a record, and an extra step would renumber the stores of stored plans, so the following
+/// step drops the row.
 pub(super) fn is_skipped(row: &Row) -> bool {
     row.0.is_empty()
 }
@@ -412,10 +432,12 @@ pub(super) fn finished(flow: Flow, projection: &Projection, guard: &Guard) -> KS
         let mut row = Vec::with_capacity(values.len());
         expression::project(&values, &input.0, &mut row).map(|()| Row(row))
     };
+
     let guard = guard.clone();
     if let Flow::Stream(stream) = flow {
         return stream.try_map_values(move |row| Ok(guard.try_run(|| project(row))??));
     }
+
     let or_skipped = move |row: &Row| {
         let outcome = guard.run_exactly(|| project(row));
         guard.problems.collect();
@@ -433,6 +455,8 @@ pub(super) fn finished(flow: Flow, projection: &Projection, guard: &Guard) -> KS
 /// Returns the records of a query's result, for use as a subquery.
 pub(super) fn as_records(input: Relation, projection: Projection, name: &str) -> Relation {
     let relation = &input.output;
+
+    // The result is described as a source without a topic, so that it gets the same columns as any other source.
     let source = Source {
         id: -1,
         name: name.to_owned(),
@@ -456,6 +480,7 @@ pub(super) fn as_records(input: Relation, projection: Projection, name: &str) ->
         schemas: SchemasRef::default(),
         sql: String::new(),
     };
+
     let (columns, scope, keys) = Columns::of(&source, name);
     let is_optional = |key: &KeyColumn| !key.optional.is_empty();
     let keys = keys.into_iter().zip(&relation.keys).map(|(mut key, before)| {

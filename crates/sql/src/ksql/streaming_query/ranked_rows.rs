@@ -16,7 +16,7 @@ use super::ranking::Ranking;
 use crate::data::sort_key;
 use crate::data::value::{Key, Row, Value};
 
-/// Later rows of the same position count up or down from it.
+/// The tiebreak of the first row at a position. Later rows at the same position count up or down from this value.
 const FIRST_TIEBREAK: u64 = 1 << 63;
 
 type Store<'a> = KeyValueStore<'a, Bytes, Row>;
@@ -32,7 +32,8 @@ fn position(entry: &[Value]) -> &[u8] {
 }
 
 impl RankedRows {
-    /// Returns whether the row of a stream is now the first. Only its position is needed again.
+    /// Makes a new row of a stream the first of its partition if it ranks first, and returns whether it does. Only the
+    /// row's position is stored, because nothing else is needed again.
     fn replace_first(
         &self,
         partition: &Bytes,
@@ -48,7 +49,7 @@ impl RankedRows {
         store.put(partition, Some(&Row(new[..1].to_vec()))).map(|()| true)
     }
 
-    /// Returns whether the row of a stream is among the first.
+    /// Inserts a new row of a stream if it ranks among the `first` entries, and returns whether it does.
     fn append(
         &self,
         partition: &[u8],
@@ -61,6 +62,7 @@ impl RankedRows {
         if place == self.ranking.top {
             return Ok(false);
         }
+
         let start = [partition, position(new)].concat();
         let tiebreak_of = |(key, _): &(Bytes, Row)| {
             Some(u64::from_be_bytes(key.strip_prefix(&start[..])?.try_into().ok()?))
@@ -68,6 +70,7 @@ impl RankedRows {
         let after_equal = first[..place].last().and_then(tiebreak_of).map(|earlier| earlier + 1);
         let before_equal = first.get(place).and_then(tiebreak_of).map(|later| later - 1);
         let tiebreak = after_equal.or(before_equal).unwrap_or(FIRST_TIEBREAK);
+
         store.put(&[&start[..], &tiebreak.to_be_bytes()].concat().into(), Some(&Row(new.to_vec())))?;
         if let Some((last, _)) = first.get(self.ranking.top - 1) {
             store.put(last, None)?;
@@ -76,6 +79,7 @@ impl RankedRows {
     }
 }
 
+/// Moves a row of a table from its `old` position to its new position. Either position may be null.
 fn update(partition: &[u8], old: &Value, new: &[Value], store: &mut Store<'_>) -> Result<(), BoxError> {
     if let Value::Bytes(position) = old
         && *old != new[0]
@@ -96,10 +100,12 @@ impl Processor<Key, Row, Key, Row> for RankedRows {
     ) -> Result<(), BoxError> {
         let (Some(key), Some(change)) = (record.key, record.value) else { return Ok(()) };
         let (old, new) = change.0.split_first().ok_or("an empty change")?;
-        // The key of a changelog must not be empty.
+
+        // The leading byte is there because the key of a changelog must not be empty.
         let mut partition = vec![0];
         key.columns.iter().for_each(|value| sort_key::put(&mut partition, value));
         let partition = Bytes::from(partition);
+
         let ranking = &*self.ranking;
         let mut store = context.key_value_store(&self.store)?;
         if ranking.input == Changes::Append && ranking.top == 1 {
@@ -108,12 +114,15 @@ impl Processor<Key, Row, Key, Row> for RankedRows {
             }
             return Ok(());
         }
+
         let before = store.entries_with_prefix(&partition, ranking.top)?;
         if ranking.input == Changes::Update {
             update(&partition, old, new, &mut store)?;
         } else if !self.append(&partition, new, &before, &mut store)? {
             return Ok(());
         }
+
+        // Only the places whose entry has changed are forwarded.
         let after = store.entries_with_prefix(&partition, ranking.top)?;
         for place in 0..before.len().max(after.len()) {
             let entry = after.get(place).map(|(_, entry)| &entry.0[..]);

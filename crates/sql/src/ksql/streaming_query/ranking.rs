@@ -27,24 +27,25 @@ use crate::expression::Compiled;
 use crate::syntax::expression::{At, Comparison, Expression, Over};
 use crate::syntax::statement::{From, Query, SelectItem};
 
-/// Each change reads the first rows of its partition, and can renumber them all.
+/// The greatest row number that a query may keep. Each change reads the first rows of its partition, and can renumber
+/// them all.
 const TOP_MAX: i64 = 1000;
 /// The name of the slot with the row number. No user can write it.
 const NUMBER: &str = "\u{0}number";
 
 pub(super) struct Ranking {
-    /// The prefix of its stores and topics.
+    /// The prefix of the names of the operator's stores and topics.
     name: String,
     partition_by: Vec<Compiled>,
     order_by: Vec<(Compiled, Order)>,
     pub(super) top: usize,
     pub(super) input: Changes,
-    /// The slots that it sets to null.
+    /// The slots that the query does not read, which are set to null before a row is stored.
     unused: Vec<usize>,
-    /// That of its results.
+    /// How the results are partitioned.
     partitioning: Partitioning,
     is_number_in_key: bool,
-    /// Whether the input is a stream that has PARTITION BY as its key, and is in those partitions.
+    /// Whether the input is a stream that is already keyed and partitioned by the expressions of PARTITION BY.
     is_in_place: bool,
     guard: Guard,
 }
@@ -71,6 +72,7 @@ pub(super) fn greatest_number(subquery: &Query, alias: &str, filter: Option<&Exp
         matches!(value, Expression::Column { source, name, .. }
             if name == number && source.as_deref().is_none_or(|source| source == alias))
     };
+
     let bound = |condition: Expression| {
         use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
         let (limit, less) = match condition {
@@ -121,10 +123,12 @@ impl Planner<'_> {
         if over.order_by.is_empty() && input.output.is_table() {
             return refused("ROW_NUMBER over a table needs ORDER BY.");
         }
+
         if let SelectItem::One { value, alias, .. } = item {
             *value = Expression::Column { source: None, name: NUMBER.to_owned(), at: At::default() };
             alias.get_or_insert_with(|| GENERATED.to_owned());
         }
+
         let scope = &input.output.scope;
         let compiled = |value: &Expression| {
             let resolved = scope.resolve(value, "OVER", self.catalog)?;
@@ -140,6 +144,7 @@ impl Planner<'_> {
         }
         let order_by = over.order_by.iter().map(|key| Ok((compiled(&key.value)?.1, key.order)));
         let order_by = order_by.collect::<Result<Vec<_>>>()?;
+
         let source = &input.output;
         let is_in_place = self.catalog.plan_version().ranks_in_place()
             && !source.is_table()
@@ -149,10 +154,13 @@ impl Planner<'_> {
             && source.keys.iter().zip(&keys).all(|(old, new)| {
                 old.is(&new.candidates[0]) && old.kind == new.kind && old.optional.is_empty()
             });
+
+        // The number is part of the key if a partition's ordered rows must be told apart, or if there is no other key.
         let is_number_in_key = keys.is_empty() || top > 1 && !order_by.is_empty();
         if is_number_in_key {
             keys.push(KeyColumn::new(Expression::Slot(scope.0.len()), SqlType::Bigint));
         }
+
         let detail = format!("{over} up to {top}");
         self.state.push(format!("{detail} {:?}", scope.kinds()));
         let partitioning = if is_number_in_key && self.extends_keys_in_place() {
@@ -174,6 +182,7 @@ impl Planner<'_> {
             is_in_place,
             guard: self.guard.clone(),
         };
+
         let changes = if ranking.order_by.is_empty() { Changes::Append } else { Changes::Update };
         let mut ranked = input.then(|input| Node::Rank(input, Arc::new(ranking)));
         let output = &mut ranked.output;
@@ -183,12 +192,17 @@ impl Planner<'_> {
             kind: SqlType::Bigint,
             part: Part::Pseudo,
         });
-        (output.keys, output.changes, output.time) = (keys, changes, Time::Derived);
-        (output.windowing, output.partitioning, output.is_partitioned) = (None, partitioning, false);
+        output.keys = keys;
+        output.changes = changes;
+        output.time = Time::Derived;
+        output.windowing = None;
+        output.partitioning = partitioning;
+        output.is_partitioned = false;
         Ok(ranked.labeled("Rank", detail))
     }
 
-    /// The value columns that a SELECT does not read, if it names the others.
+    /// Returns the slots of the value columns that a SELECT does not read, or `None` if it has a star or cannot be
+    /// resolved.
     fn unused_slots(&self, scope: &Scope, select: &[SelectItem]) -> Option<Vec<usize>> {
         let mut used = Vec::new();
         for item in select {
@@ -212,6 +226,7 @@ impl Ranking {
     pub(super) fn build(self: Arc<Self>, input: &Flow, builder: &Builder) -> Flow {
         let [positions, first, rest, rows] =
             ["Positions", "First", "Rest", "Rows"].map(|part| format!("{}-{part}", self.name));
+        // `before` are the stores of the step before the repartition, and `after` those of the step that ranks.
         let (records, [before, after]): (KStream<Key, Row>, [&[&str]; 2]) = match input {
             Flow::Stream(stream) => (stream.clone(), [&[], &[&first]]),
             Flow::Table(table) => (table.to_stream(), [&[&positions], &[&first, &rest]]),
@@ -222,6 +237,7 @@ impl Ranking {
         for store in before.iter().chain(after) {
             builder.streams.add_state_store(StoreBuilder::key_value(store));
         }
+
         let (ranking, store) = (self.clone(), positions.clone());
         let locate = move || Locate { ranking: ranking.clone(), positions: store.clone() };
         let changes = if self.is_in_place {
@@ -229,6 +245,7 @@ impl Ranking {
         } else {
             builder.repartitioned(&records.process(locate, before), Repartitioned::named(&self.name))
         };
+
         let numbered = if stores_rows {
             self.numbered(&changes, RankedRows { ranking: self.clone(), store: rows.clone() }, after, builder)
         } else {
@@ -242,6 +259,8 @@ impl Ranking {
         if self.order_by.is_empty() { Flow::Stream(numbered) } else { Flow::Table(numbered.to_table()) }
     }
 
+    /// Adds the step that ranks, and repartitions its results if the row number changes their key and they cannot stay
+    /// in place.
     fn numbered(
         &self,
         changes: &KStream<Key, Row>,
@@ -259,7 +278,8 @@ impl Ranking {
         builder.repartitioned(&rows, Repartitioned::named(format!("{}-Number", self.name)))
     }
 
-    /// Compares the positions of two rows of a stream. Among equal rows, the latest is first in a descending order.
+    /// Whether a stream's row at position `old` stays before a new row at position `new`. Among equal rows, the latest
+    /// is first in a descending order.
     pub(super) fn stays_before(&self, old: &[u8], new: &[u8]) -> bool {
         if self.order_by.first().is_some_and(|(_, order)| order.is_descending) {
             old < new
@@ -297,6 +317,7 @@ impl Ranking {
             }
             Ok((self.partition_by.iter().map(|value| value.evaluate(&row.0)).collect::<Vec<_>>(), position))
         })?;
+
         let Ok((partition, position)) = located.map_err(|exceeded| self.guard.problems.add(exceeded.into()))
         else {
             return Ok(None);
@@ -312,7 +333,7 @@ impl Ranking {
 /// Turns rows into the changes of their partitions.
 struct Locate {
     ranking: Arc<Ranking>,
-    /// For each key of a table: `partition… | position`.
+    /// The store that maps each key of a table to its current `partition… | position`.
     positions: String,
 }
 
@@ -327,6 +348,8 @@ impl Processor<Key, Row, Key, Row> for Locate {
             None if self.ranking.input == Changes::Append => return Err(NULL_VALUE.into()),
             None => None,
         };
+
+        // For a table, the store says where the key's previous row was.
         let mut old = None;
         if let Some(key) = record.key.filter(|_| self.ranking.input == Changes::Update) {
             let mut store = context.key_value_store::<Key, Row>(&self.positions)?;
@@ -339,12 +362,15 @@ impl Processor<Key, Row, Key, Row> for Locate {
             });
             store.put(key, stored.as_ref())?;
         }
+
+        // A row that has left its partition is removed from the old partition in a change of its own.
         let stays =
             |(partition, _): &mut (Key, Value)| new.as_ref().is_some_and(|((new, _), _)| new == partition);
         let replaced = old.take_if(stays).map_or(Value::Null, |(_, position)| position);
         if let Some((partition, position)) = old {
             context.forward(record.with_key(&partition).with_value(&Row(vec![position, Value::Null])))?;
         }
+
         let Some(((partition, position), row)) = new else { return Ok(()) };
         let mut change = Row([replaced, position].into_iter().chain(row.0.iter().cloned()).collect());
         for slot in &self.ranking.unused {
@@ -354,7 +380,8 @@ impl Processor<Key, Row, Key, Row> for Locate {
     }
 }
 
-/// The state of the plans before [`RankedRows`].
+/// The step that ranks in the plan versions before [`RankedRows`], which keep all first rows of a partition in one
+/// store entry.
 #[derive(Clone)]
 struct Rank {
     ranking: Arc<Ranking>,
@@ -392,10 +419,13 @@ impl Rank {
             }
             return Ok(());
         }
+
         let mut prefix = Vec::new();
         partition.columns.iter().for_each(|value| sort_key::put(&mut prefix, value));
         let key = |position: &[u8]| Bytes::from([&prefix[..], position].concat());
         let mut rest = context.key_value_store::<Bytes, Row>(&self.rest)?;
+
+        // When one of the first entries is removed, the best of the other entries moves up.
         if let Value::Bytes(old) = old {
             match first.binary_search_by(|entry| position(entry).cmp(old)) {
                 Err(_) => rest.put(&key(old), None)?,
@@ -408,6 +438,8 @@ impl Rank {
                 }
             }
         }
+
+        // Entries that the new row pushes out of the first rows move to the other store.
         if let Some(new) = new {
             first.insert(first.partition_point(|entry| position(entry) < position(&new)), new);
         }
@@ -431,10 +463,12 @@ impl Processor<Key, Row, Key, Row> for Rank {
         if after == before {
             return Ok(());
         }
+
         let after = Row(after);
         context
             .key_value_store(&self.first)?
             .put(partition, Some(&after).filter(|after| !after.0.is_empty()))?;
+
         let places = 0..before.len().max(after.0.len());
         for place in places.filter(|place| before.get(*place) != after.0.get(*place)) {
             let entry =

@@ -20,16 +20,18 @@ pub(super) const NULL_VALUE: &str = "a record of a stream is left out, because i
 /// How to treat records whose new key is null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NullKeys {
-    /// They are forwarded with a null key.
+    /// The record is forwarded with the nulls in its key, as for PARTITION BY.
     Kept,
-    /// They have no key for a join.
+    /// The record is forwarded without a key, so that it matches nothing in a join.
     Removed,
-    /// They belong to no group.
+    /// The record is dropped, because it belongs to no group.
     Dropped,
 }
 
 /// The processor that sets each record's key from expressions.
 pub(super) struct Rekey {
+    /// Each expression of the new key, and whether it reads only old key columns and so can be evaluated for a
+    /// tombstone.
     keys: Vec<(Compiled, bool)>,
     /// The slots of the old key columns, in a row of `length` slots.
     old: Vec<usize>,
@@ -47,11 +49,11 @@ impl Rekey {
     ) -> Result<Arc<Self>> {
         let place = |key: &KeyColumn| key.candidates.first().and_then(|key| key.slots().first().copied());
         let old: Vec<usize> = input.keys.iter().filter_map(place).collect();
-        let one = |key: &Expression| {
+        let compile_key = |key: &Expression| {
             let of_key = key.slots().iter().all(|slot| old.contains(slot));
             Ok((input.scope.compile(key)?, of_key))
         };
-        let keys = keys.iter().map(one).collect::<Result<Vec<_>>>()?;
+        let keys = keys.iter().map(compile_key).collect::<Result<Vec<_>>>()?;
         Ok(Arc::new(Self { keys, old, length: input.scope.0.len(), nulls, guard: guard.clone() }))
     }
 
@@ -78,10 +80,10 @@ impl Rekey {
             }
             None => {
                 let row = self.key_alone(record.key);
-                let one = |(key, of_key): &(Compiled, bool)| {
+                let of_tombstone = |(key, of_key): &(Compiled, bool)| {
                     if *of_key { key.evaluate(&row.0) } else { Value::Null }
                 };
-                budget::build_row(&mut columns, self.keys.iter().map(one), kinds)?;
+                budget::build_row(&mut columns, self.keys.iter().map(of_tombstone), kinds)?;
             }
         }
         Ok(columns)
@@ -125,11 +127,12 @@ pub(super) fn rekeyed(
     };
     let columns = keys.iter().zip(&rekey.keys).map(column).collect::<Result<Vec<_>>>()?;
     let mut rekeyed = stream.then(|input| Node::Rekey(input, rekey));
-    (rekeyed.output.keys, rekeyed.output.partitioning) = (columns, Partitioning::Unknown);
+    rekeyed.output.keys = columns;
+    rekeyed.output.partitioning = Partitioning::Unknown;
     Ok(rekeyed)
 }
 
-/// PARTITION BY.
+/// Plans PARTITION BY.
 pub(super) fn partitioned(
     relation: Relation,
     keys: &[Expression],
@@ -153,15 +156,19 @@ pub(super) fn partitioned(
     if relation.output.windowing.is_some() {
         return Err(Error::statement("Implicit repartitioning of windowed sources is not supported."));
     }
+
     let keys = keys.iter().filter(|key| **key != Expression::Null);
     let keys = keys.map(|key| relation.output.scope.resolve(key, "PARTITION BY", catalog));
     let keys = keys.collect::<Result<Vec<_>>>()?;
+
+    // Nothing needs to move if the expressions are the key already.
     let mut columns = relation.output.keys.iter().zip(&keys);
     let may_be_null = guard.plan_version.tracks_optional_keys()
         && columns.any(|(column, key)| column.optional.contains(key));
     if !keys.is_empty() && relation.output.has_keys(&keys) && !may_be_null {
         return Ok(relation);
     }
+
     let mut relation = rekeyed(relation, &keys, NullKeys::Kept, guard)?;
     relation.output.is_partitioned = true;
     // A join's synthetic key column is no longer the key, but keeps its slot.

@@ -31,7 +31,8 @@ fn numbered(mut arguments: Row, number: i64) -> Row {
     arguments
 }
 
-/// A plan of version 4 has no store for the numbers. They grow only as far as the clocks of its servers agree.
+/// Returns the next number for a plan of version 4, which has no store for the numbers. Across servers, these numbers
+/// grow only as far as the servers' clocks agree.
 fn next_from_clock() -> i64 {
     static LAST: AtomicI64 = AtomicI64::new(0);
     LAST.fetch_max(crate::clock_and_random::now().saturating_mul(1_000_000), Ordering::Relaxed);

@@ -1,6 +1,7 @@
 //! COUNT_DISTINCT in sessions, with one store entry for each value. The state of a session only names its set.
 //!
-//! Adding and merging list the new value and the sets. Before the state is stored, they move into the largest set.
+//! Adding a value and merging sessions only list the new value and the sets in the state. Before the state is stored,
+//! everything listed moves into the largest set.
 //!
 //! ```text
 //! store   LAST_SET → id        VALUES | set | value → nothing        ENDS | end | set → the set
@@ -19,9 +20,9 @@ use crate::data::value::{Row, Value};
 const LAST_SET: Bytes = Bytes::from_static(&[0]);
 const VALUES: u8 = 1;
 const ENDS: u8 = 2;
-/// The end of a set is rounded up to this, so that few records move it.
+/// The end of a set is rounded up to a multiple of this, so that few records change the end.
 const END_STEP_MS: i64 = 60_000;
-/// The most values that are read at once. It is also what one record deletes of an expired set.
+/// The most values that are read at once, and the most that one step of cleanup deletes from an expired set.
 const BATCH: usize = 100;
 
 type Store<'a> = KeyValueStore<'a, Bytes, Row>;
@@ -78,7 +79,7 @@ impl Set {
         Ok(())
     }
 
-    /// Deletes and returns some values. With fewer than [`BATCH`], the set is gone.
+    /// Deletes and returns up to [`BATCH`] values. If it returns fewer, the set itself has been deleted too.
     fn take_batch(self, store: &mut Store<'_>) -> Result<Vec<Bytes>, BoxError> {
         let prefix = self.value_key(&[]);
         let mut values = Vec::new();
@@ -109,6 +110,7 @@ fn parts(state: &Value) -> &[Value] {
     if let Value::Array(parts) = state { parts } else { &[] }
 }
 
+/// Moves the listed sets and the new value into the largest set, and gives that set the new end.
 fn union(parts: &[Value], end: i64, store: &mut Store<'_>) -> Result<Set, BoxError> {
     let mut sets: Vec<Set> = parts.iter().filter_map(Set::of).collect();
     sets.sort_by_key(|set| set.count);
@@ -119,6 +121,7 @@ fn union(parts: &[Value], end: i64, store: &mut Store<'_>) -> Result<Set, BoxErr
     if let Some(Value::Bytes(value)) = parts.last() {
         largest.insert(value, store)?;
     }
+
     if largest.end != end {
         store.put(&largest.end_key(), None)?;
         largest.end = end;
@@ -127,7 +130,7 @@ fn union(parts: &[Value], end: i64, store: &mut Store<'_>) -> Result<Set, BoxErr
     Ok(largest)
 }
 
-/// Returns whether there was an expired set.
+/// Deletes a batch of values from the oldest set if that set has expired, and returns whether it had.
 fn shrink_oldest(expired_before: i64, store: &mut Store<'_>) -> Result<bool, BoxError> {
     let oldest = store.first_with_prefix(&Bytes::from_static(&[ENDS]))?;
     match oldest.and_then(|(_, entry)| Set::of(&entry.0[0])) {
@@ -137,7 +140,7 @@ fn shrink_oldest(expired_before: i64, store: &mut Store<'_>) -> Result<bool, Box
 }
 
 impl SessionValues {
-    /// Replaces each COUNT_DISTINCT, and returns the store that they then need.
+    /// Replaces the aggregate of each COUNT_DISTINCT call, and returns the store that the replacements need.
     pub(super) fn plan(totals: &mut Totals, store: String) -> Option<Arc<dyn SessionSideStore<Row>>> {
         let mut calls = Vec::new();
         for (index, call) in totals.0.iter_mut().enumerate() {
@@ -169,7 +172,8 @@ impl SessionSideStore<Row> for SessionValues {
                 *state = Value::Array([union(parts(state), end, store)?.to_value()].into());
             }
         }
-        // A record can delete more sets than it creates.
+
+        // Cleanup takes two steps for each call, so that a record can delete more sets than it creates.
         for _ in 0..2 * self.calls.len() {
             if !shrink_oldest(expired_before, store)? {
                 break;
@@ -179,6 +183,8 @@ impl SessionSideStore<Row> for SessionValues {
     }
 }
 
+/// Stands in for COUNT_DISTINCT. The state only lists sets and a new value, which [`SessionValues`] then merges in its
+/// store.
 struct ListParts;
 
 impl Aggregate for ListParts {

@@ -39,6 +39,7 @@ impl Processor<Key, Row, Key, Row> for Timed {
     }
 }
 
+/// Drops the rows that a table's projection has [skipped](is_skipped).
 struct DropSkipped;
 
 impl Processor<Key, Row, Key, Row> for DropSkipped {
@@ -123,19 +124,21 @@ impl Planner<'_> {
                 if self.catalog.plan_version().validates_windows() {
                     check_windows(relation.output.windowing, &source)?;
                 }
+
                 let schema = projection.schema();
                 let casts = adapted(&schema, &source.schema)?;
                 self.notes.extend(rounding_notes(&schema, &source.schema));
+
                 let stream = results(builder, relation, projection)?;
                 let stream = if casts.iter().all(Option::is_none) {
                     stream
                 } else {
                     stream.try_map_values(move |row| {
-                        let one = |(value, cast): (_, &Option<Cast>)| match cast {
+                        let cast_value = |(value, cast): (_, &Option<Cast>)| match cast {
                             Some(cast) => cast(value),
                             None => Ok(value.clone()),
                         };
-                        Ok(Row(row.0.iter().zip(&casts).map(one).collect::<Result<_, _>>()?))
+                        Ok(Row(row.0.iter().zip(&casts).map(cast_value).collect::<Result<_, _>>()?))
                     })
                 };
                 write(&stream, &source, builder)?;
@@ -153,6 +156,9 @@ impl Planner<'_> {
         sql: &str,
     ) -> Result<Source> {
         let (with, schema) = (With::read(&create.settings)?, projection.schema());
+
+        // Without a key format in the statement, the key inherits that of the input. It has none without key columns,
+        // and falls back to JSON if KAFKA cannot hold it.
         let key = with.encoding(true, || match relation.key.format {
             Format::None => Ok(Encoding::new(default_format(self.properties, true)?)),
             _ => Ok(relation.key.inherited()),
@@ -166,6 +172,7 @@ impl Planner<'_> {
         let key = if needs_json { Encoding::new(Format::Json) } else { key };
         let value = with.encoding(false, || Ok(relation.value.inherited()))?;
         let value = wrapped_by_default(value, &schema.values(), self.properties);
+
         let refused = |error: Error| {
             let message = format!(
                 "Key format does not support schema.\nformat: {}\nreason: {}",
@@ -183,6 +190,7 @@ impl Planner<'_> {
         if let Some(timestamp) = &timestamp {
             check_timestamp(timestamp, &schema)?;
         }
+
         let prefix = self.properties.get("ksql.output.topic.name.prefix").unwrap_or_default();
         let topic = with.text("KAFKA_TOPIC").unwrap_or_else(|| format!("{prefix}{}", create.name));
         let pinned_partitions =
@@ -192,6 +200,7 @@ impl Planner<'_> {
                     create.kind == Kind::Table && self.catalog.plan_version().pins_table_partitions()
                 });
         let number = |name: &str| with.number(name);
+
         Ok(self.catalog.with_length_prefix(Source {
             id: self.catalog.id_of(&create.name),
             name: create.name.clone(),
@@ -238,7 +247,8 @@ fn write(stream: &KStream<Key, Row>, source: &Source, builder: &Builder) -> Resu
     Ok(())
 }
 
-/// A window is part of the key, so the readers of a stream could not decode the keys of another kind.
+/// Checks that the results have the same kind of windows as the sink. A window is part of the key, so the readers of
+/// the stream could not decode keys with another kind.
 fn check_windows(results: Option<Windowing>, sink: &Source) -> Result<()> {
     let shown = |windowing| match windowing {
         None => "no windows".to_owned(),
@@ -291,7 +301,8 @@ fn adapted(result: &Schema, sink: &Schema) -> Result<Vec<Option<Cast>>> {
     if !fits {
         return Err(refused());
     }
-    let one = |(from, to): (&Field, &Field)| {
+
+    let cast_of = |(from, to): (&Field, &Field)| {
         if from.kind == to.kind {
             return Ok(None);
         }
@@ -303,5 +314,5 @@ fn adapted(result: &Schema, sink: &Schema) -> Result<Vec<Option<Cast>>> {
         );
         cast(&from.kind, &to.kind).filter(|_| is_wider).map(Some).ok_or_else(refused)
     };
-    values.0.iter().zip(&values.1).map(one).collect()
+    values.0.iter().zip(&values.1).map(cast_of).collect()
 }

@@ -40,6 +40,7 @@ pub(crate) struct KeySerde {
     size: Option<i64>,
 }
 
+/// The size in bytes of a window's start or end in a serialized key.
 const TIME: usize = 8;
 
 impl KeySerde {
@@ -96,7 +97,7 @@ impl Serde<Key> for KeySerde {
     }
 }
 
-/// With the columns to build when reading; see [`Codec::read_used`].
+/// The serde for a topic's values: the codec, and which columns to build when reading (see [`Codec::read_used`]).
 struct RowSerde(Box<dyn Codec>, Vec<bool>);
 
 impl Serde<Row> for RowSerde {
@@ -149,7 +150,7 @@ pub(crate) struct TimeOf {
 impl TimeOf {
     pub(crate) fn new(column: &TimestampColumn, schema: &Schema) -> Result<Self> {
         let place = |columns: Vec<crate::data::types::Field>| {
-            columns.iter().position(|one| one.name == column.column)
+            columns.iter().position(|field| field.name == column.column)
         };
         let found = place(schema.values()).map(|place| (place, false));
         let found = found.or_else(|| place(schema.keys()).map(|place| (place, true)));
@@ -172,7 +173,8 @@ impl TimeOf {
     }
 }
 
-/// As seconds these are the years 2001 to 2096, and as milliseconds some weeks of 1970.
+/// Timestamps that were probably meant as seconds. As seconds these are the years 2001 to 2096, and as milliseconds
+/// some weeks of 1970.
 const LIKELY_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;
 
 /// How a record becomes a row with all columns.
@@ -226,6 +228,7 @@ impl Columns {
         let first_key = scope.len();
         let keys = source.schema.keys();
         scope.extend(keys.iter().map(|key| slot(&key.name, &key.kind, Part::Key)));
+
         let window_size = match source.windowing {
             Some(Windowing::Time { size, .. }) => Some(size),
             _ => None,
@@ -257,6 +260,7 @@ impl Columns {
             }
         }
         all.truncate(self.roles.len());
+
         all.push(Value::Bigint(place.timestamp));
         all.push(Value::Integer(place.partition));
         all.push(Value::Bigint(place.offset));
@@ -279,17 +283,18 @@ impl Columns {
     }
 
     fn all_headers(headers: &[RecordHeader]) -> Value {
-        let one = |header: &RecordHeader| {
+        let to_struct = |header: &RecordHeader| {
             let value = header.value.clone().map_or(Value::Null, Value::Bytes);
             Value::Struct([Value::text(String::from_utf8_lossy(&header.key)), value].into())
         };
-        Value::Array(headers.iter().map(one).collect())
+        Value::Array(headers.iter().map(to_struct).collect())
     }
 }
 
+/// The processor that completes each row with its headers, pseudocolumns and key columns.
 struct AddColumns {
     columns: Arc<Columns>,
-    /// `None` for the result of a subquery.
+    /// The check of each record's key and partition. `None` for the result of a subquery.
     check: Option<Check>,
     problems: Arc<Problems>,
     buffer: Row,
@@ -301,12 +306,13 @@ impl Processor<Key, Row, Key, Row> for AddColumns {
         record: Record<'_, Key, Row>,
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
-        // Later steps drop these records, but their timestamps still count.
+        // These records are only reported here, because their timestamps still count. Later steps drop them.
         if self.columns.is_table && record.key.is_none() {
             self.problems.add(NULL_KEY.to_owned());
         } else if self.columns.counts_null_values && record.value.is_none() {
             self.problems.add(NULL_VALUE.to_owned());
         }
+
         let Some(row) = record.value else { return context.forward(record) };
         if self.columns.delete_marker.is_some_and(|marker| marker.matches(&row.0)) {
             return context.forward(Record { value: None, ..record });
@@ -314,6 +320,7 @@ impl Processor<Key, Row, Key, Row> for AddColumns {
         if self.check.is_none() && super::projection::is_skipped(row) {
             return Ok(());
         }
+
         let (partition, offset) =
             context.record_metadata().map_or((0, 0), |(_, partition, offset)| (partition, offset));
         let headers = context.original_headers().unwrap_or(record.headers);
@@ -330,11 +337,13 @@ impl Processor<Key, Row, Key, Row> for AddColumns {
     }
 }
 
-/// Which value columns of `source` a query reads. Returns no list, which stands for all columns, if whole rows may be stored.
+/// Returns which value columns of `source` a query reads. The list is empty, which stands for all columns, if whole
+/// rows may be stored.
 pub(super) fn used_columns(query: &Query, source: &Source) -> Vec<bool> {
     if source.kind == Kind::Table || !query.joins.is_empty() || !query.named.is_empty() {
         return Vec::new();
     }
+
     let mut expressions: Vec<_> = [&query.filter, &query.having].into_iter().flatten().collect();
     expressions.extend([&query.group_by, &query.partition_by].into_iter().flatten().flatten());
     for item in &query.select {
@@ -343,6 +352,7 @@ pub(super) fn used_columns(query: &Query, source: &Source) -> Vec<bool> {
             SelectItem::AllFields { value } | SelectItem::One { value, .. } => expressions.push(value),
         }
     }
+
     let is_used = |column: &str| {
         let is_column = |part: &Expression| matches!(part, Expression::Column { name, .. } if name == column);
         source.timestamp.as_ref().is_some_and(|time| time.column == column)
@@ -356,7 +366,7 @@ pub(super) struct Scan {
     source: Arc<Source>,
     pub(super) columns: Columns,
     used_columns: Vec<bool>,
-    /// That of the source that it will be joined with.
+    /// The window size of the source that this source will be joined with.
     window_size: Option<i64>,
     check: Check,
 }
@@ -375,6 +385,7 @@ impl Planner<'_> {
         let placement = Placement::of(source, self.catalog)?;
         let (columns, scope, keys) = Columns::of(source, alias);
         let check = placement.check(source, self.guard.problems.clone());
+
         let output = Output {
             scope,
             keys,
@@ -394,6 +405,7 @@ impl Planner<'_> {
             partitions: source.partitions,
             is_partitioned: false,
         };
+
         let time =
             if let Time::Column(name) = &output.time { format!(", time from {name}") } else { String::new() };
         let used_columns = self.used_columns.clone();
@@ -412,6 +424,7 @@ impl Scan {
         let keys = builder.throttle.reading(key_serde(&source, window_size)?, passes);
         let mut consumed = Consumed::with(keys, builder.throttle.reading(values, passes))
             .timestamps(TimestampExtractor::LogAndSkip);
+
         if let Some(column) = &source.timestamp {
             let time = TimeOf::new(column, &source.schema)?;
             let problems = builder.guard.problems.clone();
@@ -431,6 +444,7 @@ impl Scan {
                 None => record.timestamp,
             });
         }
+
         Ok(with_columns(
             &builder.streams.stream_with(source.topic.clone(), consumed),
             columns,

@@ -1,6 +1,7 @@
 //! Builds the `streams` operators of a logical plan.
 //!
-//! Invariant: the operators of a plan version are added in a fixed order. Generated names of stores and topics count them.
+//! Invariant: the operators of a plan version are added in a fixed order, because the generated names of stores and
+//! topics depend on how many operators came before.
 
 use std::sync::Arc;
 
@@ -44,6 +45,7 @@ pub(super) struct Builder {
 }
 
 impl Builder {
+    /// Adds the operators of a relation to the topology, inputs first.
     pub(super) fn flow(&self, relation: Relation) -> Result<Flow> {
         Ok(match *relation.node {
             Node::Scan(scan) => Flow::Stream(scan.build(self)?),
@@ -87,7 +89,8 @@ impl Builder {
         }
     }
 
-    /// The internal key encoding gives equal keys equal bytes, whatever their format or schema version was.
+    /// Sends a stream through a repartition topic. The topic has the internal key encoding, which gives equal keys
+    /// equal bytes whatever their format or schema version was.
     pub(super) fn repartitioned(
         &self,
         stream: &KStream<Key, Row>,

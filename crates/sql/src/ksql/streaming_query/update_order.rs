@@ -24,8 +24,8 @@ pub(super) fn latest_updates(
         &updates.process_values(move || AddPartition { has_timestamp }, &[]),
         Repartitioned::named(name),
     );
-    let own = store.clone();
-    updates.process_values(move || KeepLatest { store: own.clone(), has_timestamp }, &[&store])
+    let store_name = store.clone();
+    updates.process_values(move || KeepLatest { store: store_name.clone(), has_timestamp }, &[&store])
 }
 
 struct AddPartition {
@@ -63,6 +63,8 @@ impl Processor<Key, Row, Key, Row> for KeepLatest {
             (Some([row @ .., partition]), false) => (row, partition, Value::Bigint(record.timestamp)),
             _ => return Ok(()),
         };
+
+        // An update is dropped if another partition has already supplied a later update of the key.
         let mut store = context.key_value_store::<Key, Row>(&self.store)?;
         if store
             .get(key)?
@@ -70,6 +72,7 @@ impl Processor<Key, Row, Key, Row> for KeepLatest {
         {
             return Ok(());
         }
+
         store.put(key, Some(&Row(vec![partition.clone(), time])))?;
         let row = (!row.is_empty()).then(|| Row(row.to_vec()));
         context.forward(Record { value: row.as_ref(), ..record })
