@@ -67,8 +67,8 @@ fn run(query: &str, records: &[(&str, i32)]) -> (String, u64) {
         problems.add(failed.error.to_string());
         streams::OnError::Continue
     });
-    for one in records {
-        driver.pipe_record(record(&planned.reads[0].topic, *one)).unwrap();
+    for input in records {
+        driver.pipe_record(record(&planned.reads[0].topic, *input)).unwrap();
     }
     assert!(
         planned.problems.last().iter().all(|text| text.contains(EXCEEDED)),

@@ -27,7 +27,7 @@ pub(crate) enum Windowing {
 }
 
 impl Windowing {
-    /// The length of the window at the end of a serialized key.
+    /// Returns how many bytes the window takes at the end of a serialized key.
     pub(crate) fn bytes(windowing: Option<Self>) -> usize {
         match windowing {
             None => 0,
@@ -52,9 +52,10 @@ pub(crate) struct TimestampColumn {
     pub(crate) format: Option<String>,
 }
 
+/// A stream or a table: a topic with its columns and formats.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Source {
-    /// The offset of the statement that created it. A source that is dropped and created again has another id.
+    /// The offset of the statement that created the source. A source that is dropped and created again has another id.
     pub(crate) id: i64,
     pub(crate) name: String,
     pub(crate) kind: Kind,
@@ -68,43 +69,46 @@ pub(crate) struct Source {
     pub(crate) replicas: Option<i16>,
     /// What the WITH clause requires of the topic.
     pub(crate) topic_configs: Vec<(&'static str, String)>,
-    /// `CREATE SOURCE …`: nothing may write to it.
+    /// Whether the source was declared with `CREATE SOURCE …`, so that no statement may write to it.
     pub(crate) is_read_only: bool,
-    /// Whether a persistent query writes it.
+    /// Whether a persistent query writes the source.
     pub(crate) is_filled_by_query: bool,
-    /// Whether it is a topic that a query names without CREATE STREAM. No user has chosen its columns.
+    /// Whether the source is a topic that a query names without CREATE STREAM. No user has chosen its columns.
     pub(crate) is_undeclared: bool,
-    /// The inferred text that holds ISO 8601 times, each as the names of a column and its fields.
+    /// The inferred text columns and fields that hold ISO 8601 times. Each is a path: a column's name, then field
+    /// names.
     pub(crate) time_texts: Vec<Vec<String>>,
     /// For how many milliseconds of event time a table shows a window.
     pub(crate) retention: Option<i64>,
-    /// The partitions that its query writes to. A key that moved to a new one could lose against its old row.
+    /// The number of partitions that the source's query writes to. The number is fixed because a key that moved to a
+    /// new partition could lose against its old row.
     pub(crate) pinned_partitions: Option<i32>,
     /// The key and the value of the row that an aggregate without GROUP BY has until its query writes one.
     pub(crate) initial_row: Option<(Key, Row)>,
-    /// The statement that created it.
+    /// The statement that created the source.
     pub(crate) sql: String,
-    /// The schema registry for its formats.
+    /// The schema registry that the key and value formats use.
     pub(crate) schemas: SchemasRef,
 }
 
 impl Source {
-    /// Whether its columns were guessed from some of its records. A record that does not fit them fails a query.
+    /// Whether the columns were guessed from a sample of the records. A record that does not fit the columns fails a
+    /// query.
     pub(crate) fn is_sampled(&self) -> bool {
         self.is_undeclared && self.value.format == Format::Json
     }
 
-    /// Whether it is materialized for pull queries in advance.
+    /// Whether the source is a table that is materialized in advance for pull queries.
     pub(crate) fn is_queryable(&self) -> bool {
         self.kind == Kind::Table && (self.is_filled_by_query || self.is_read_only)
     }
 
-    /// Returns the codec for its values, if one of them can be a [delete](Codec::is_delete).
+    /// Returns the codec for the values if they are change events, which can be [deletes](Codec::is_delete).
     pub(crate) fn change_event_codec(&self) -> Result<Option<Box<dyn Codec>>> {
         self.value.envelopes.is_change_event.then(|| self.codec(false)).transpose()
     }
 
-    /// Returns the codec for its keys or values.
+    /// Returns the codec for the source's keys or values.
     pub(crate) fn codec(&self, is_key: bool) -> Result<Box<dyn Codec>> {
         let (encoding, columns) =
             if is_key { (&self.key, self.schema.keys()) } else { (&self.value, self.schema.values()) };
@@ -126,16 +130,18 @@ pub(crate) struct Catalog {
     pub(crate) replayed_format: Option<u32>,
     /// The plan version of the query that is being replaced, whose state the new one continues.
     pub(crate) replaced_version: Option<PlanVersion>,
-    /// What the server has found for the statement that is being executed.
+    /// The columns and formats that the server has inferred for the statement that is being executed.
     pub(crate) inferred_table: Option<schema_inference::InferredTable>,
 }
 
 impl Catalog {
+    /// Whether the current statement is being replayed, and was stored in a log format older than `format`.
     pub(crate) fn replays_format_before(&self, format: u32) -> bool {
         self.replayed_format.is_some_and(|replayed| replayed < format)
     }
 
-    /// A statement of log format 1 keeps its plan, and checks added since do not apply to it.
+    /// Whether a statement of log format 1 is being replayed. Such a statement keeps its plan, and newer checks do not
+    /// apply.
     pub(crate) fn is_legacy(&self) -> bool {
         self.replays_format_before(2)
     }
@@ -152,7 +158,8 @@ impl Catalog {
         })
     }
 
-    /// The columns of a statement of log format 1 or 2 stay as they were, even duplicate or unreadable ones.
+    /// Whether a statement of log format 1 or 2 is being replayed. Its columns stay as they were, even duplicate or
+    /// unreadable ones.
     pub(crate) fn skips_schema_checks(&self) -> bool {
         self.replays_format_before(3)
     }
@@ -161,7 +168,8 @@ impl Catalog {
     pub(crate) fn with_length_prefix(&self, mut source: Source) -> Source {
         let is_prefixed = self.replays_format_before(4)
             || self.sources.values().any(|known| known.topic == source.topic && known.key.has_length_prefix);
-        (source.key.has_length_prefix, source.value.has_length_prefix) = (is_prefixed, is_prefixed);
+        source.key.has_length_prefix = is_prefixed;
+        source.value.has_length_prefix = is_prefixed;
         source
     }
 
@@ -211,27 +219,28 @@ impl Catalog {
     fn columns(&self, elements: &[Element], kind: Kind) -> Result<Schema> {
         let mut columns: Vec<Column> = Vec::new();
         for Element { name, kind: declared, constraint, at } in elements {
-            let wrong = |text: String| Err(Error::statement(text).at(at.0));
+            let refuse = |text: String| Err(Error::statement(text).at(at.0));
             if is_pseudo(name) {
-                return wrong(format!(
+                return refuse(format!(
                     "'{name}' is a reserved column name. You cannot use it as a name for a column."
                 ));
             }
             if columns.iter().any(|known| known.name == *name) {
-                return wrong(format!("Duplicate column names: {}", quoted(name)));
+                return refuse(format!("Duplicate column names: {}", quoted(name)));
             }
+
             let resolved = self.resolve(declared).map_err(|error| error.at(at.0))?;
             let role = match (constraint, kind) {
                 (Constraint::None, _) => Role::Value,
                 (Constraint::Key, Kind::Stream) | (Constraint::PrimaryKey, Kind::Table) => Role::Key,
                 (Constraint::Key, Kind::Table) => {
-                    return wrong(format!(
+                    return refuse(format!(
                         "Column {} is a 'KEY' column: please use 'PRIMARY KEY' for tables.",
                         quoted(name)
                     ));
                 }
                 (Constraint::PrimaryKey, Kind::Stream) => {
-                    return wrong(format!(
+                    return refuse(format!(
                         "Column {} is a 'PRIMARY KEY' column: please use 'KEY' for streams.",
                         quoted(name)
                     ));
@@ -242,19 +251,20 @@ impl Catalog {
                         ("VALUE", SqlType::Bytes),
                     ]));
                     if resolved != all {
-                        return wrong(format!(
+                        return refuse(format!(
                             "Invalid type for HEADERS column: expected {all}, got {resolved}"
                         ));
                     }
                     Role::Headers
                 }
                 (Constraint::Header(_), _) if resolved != SqlType::Bytes => {
-                    return wrong(format!("Invalid type for HEADER column: expected BYTES, got {resolved}"));
+                    return refuse(format!("Invalid type for HEADER column: expected BYTES, got {resolved}"));
                 }
                 (Constraint::Header(key), _) => Role::Header(key.clone()),
             };
             columns.push(Column { name: name.clone(), kind: resolved, role });
         }
+
         columns.sort_by_key(|column| column.role != Role::Key);
         Ok(Schema(columns))
     }
@@ -267,6 +277,7 @@ impl Catalog {
         let topic = with.text("KAFKA_TOPIC").ok_or_else(|| {
             Error::statement("Missing required property \"KAFKA_TOPIC\" which has no default value.")
         })?;
+
         let (schema, mut key, mut value) = match &self.inferred_table {
             Some(table) => (
                 self.columns(&crate::syntax::parser::elements(&table.columns)?, *kind)?,
@@ -281,15 +292,18 @@ impl Catalog {
                 (schema, key, value)
             }
         };
+
+        // Without a schema id in the statement, records are read with the subject's latest schema as of now.
         for (encoding, is_key) in [(&mut key, true), (&mut value, false)] {
             if encoding.format.registers().is_some() && encoding.schema_id.is_none() {
                 encoding.reader_id = match self.schemas.0.latest(&subject(&topic, is_key)) {
-                    // Earlier releases did not need the registry here.
+                    // Older plan versions did not need the registry here, so their statements must replay without it.
                     Err(_) if !self.plan_version().requires_latest_schema() => None,
                     latest => latest?.map(|(id, _)| id),
                 };
             }
         }
+
         if schema.0.is_empty() {
             return Err(Error::statement(format!(
                 "No columns supplied. Please define the columns of {name}: the format {} does not support schema inference.",
@@ -305,6 +319,7 @@ impl Catalog {
         if let Some(timestamp) = &timestamp {
             check_timestamp(timestamp, &schema)?;
         }
+
         let known = self.partitions.get(&topic).copied();
         Ok(self.with_length_prefix(Source {
             id: self.id_of(name),
@@ -375,6 +390,7 @@ pub(crate) fn wrapped_by_default(
     encoding
 }
 
+/// Checks that the TIMESTAMP column exists, and that its type agrees with TIMESTAMP_FORMAT.
 pub(crate) fn check_timestamp(timestamp: &TimestampColumn, schema: &Schema) -> Result<()> {
     let name = &timestamp.column;
     let Some(column) = schema.find(name) else {
@@ -384,6 +400,7 @@ pub(crate) fn check_timestamp(timestamp: &TimestampColumn, schema: &Schema) -> R
             quoted(name)
         )));
     };
+
     match (&column.kind, &timestamp.format) {
         (SqlType::Bigint | SqlType::Timestamp, None) => Ok(()),
         (SqlType::String, Some(format)) => {

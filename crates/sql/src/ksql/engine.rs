@@ -13,6 +13,7 @@ use client::Record;
 use serde::{Deserialize, Serialize};
 
 use crate::data::schema::{Column, Role};
+use crate::data::types::SqlType;
 use crate::error::{Error, Result};
 use crate::ksql::catalog::{Catalog, Source};
 use crate::ksql::insert_values;
@@ -22,17 +23,17 @@ use crate::record_formats::check;
 use crate::settings::Properties;
 use crate::syntax::expression::Expression;
 use crate::syntax::parser::{Parsed, statements};
-use crate::syntax::statement::{Constraint, Create, Kind, Query, Settings, Statement};
+use crate::syntax::statement::{Constraint, Create, Element, Kind, Query, Settings, Statement};
 use crate::syntax::variables::substitute;
 
 /// The user whose ACLs and quotas apply to a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Owner {
-    /// Such as `User:alice`.
+    /// The Kafka principal, such as `User:alice`.
     pub(crate) principal: String,
     /// Where the statement came from, for ACLs that name a host.
     pub(crate) address: IpAddr,
-    /// If so, the query runs only while the user has one.
+    /// Whether the user has a SCRAM password. If so, the query runs only for as long as the user has a password.
     #[serde(default)]
     pub(crate) has_scram_password: bool,
 }
@@ -55,15 +56,15 @@ pub(crate) struct Persistent {
     pub(crate) sql: String,
     pub(crate) sink: Arc<Source>,
     pub(crate) planned: Arc<Planned>,
-    /// The internal topics of this plan and of those that it replaced, without the application id.
+    /// The internal topics of this plan and of the plans that it replaced, without the application id.
     pub(crate) internal_topics: BTreeSet<String>,
-    /// The properties at its creation.
+    /// The properties that applied when the query was created.
     pub(crate) properties: Properties,
     pub(crate) is_paused: bool,
-    /// `None` if an earlier release, a server without logins or the server itself stored it.
+    /// `None` if the query was stored by an earlier release, by a server without logins or by the server itself.
     pub(crate) owner: Option<Owner>,
-    /// The ids of its inputs, its table and the command topic, when its statement was stored. Before log format 7, they are those
-    /// that a server first saw, and empty until then.
+    /// The topic ids of the query's inputs, its table and the command topic, as of when its statement was stored. For
+    /// a statement before log format 7, these are the ids that a server first saw, and the map is empty until then.
     pub(crate) topic_ids: BTreeMap<String, String>,
 }
 
@@ -81,7 +82,7 @@ pub(crate) enum Effect {
         delete_topic: bool,
     },
     Terminated(Vec<String>),
-    /// Paused, or resumed.
+    /// The queries with these ids were paused (`true`) or resumed (`false`).
     Paused(Vec<String>, bool),
     AlteredSystem {
         name: String,
@@ -102,7 +103,7 @@ pub(crate) struct Engine {
     pub(crate) variables: BTreeMap<String, String>,
     pub(crate) queries: BTreeMap<String, Persistent>,
     pub(crate) next_query: usize,
-    /// Those of standard SQL.
+    /// The views of standard SQL.
     pub(crate) views: Arc<crate::views::Views>,
     /// The principal that created each source, if that is known.
     pub(crate) source_owners: BTreeMap<String, Owner>,
@@ -114,8 +115,8 @@ impl Engine {
     /// Substitutes variables and parses the statements. Returns each with its text.
     pub(crate) fn prepare(&self, sql: &str) -> Result<Vec<(Statement, String)>> {
         let sql = substitute(sql, &self.variables)?;
-        let one = |Parsed { statement, text }: Parsed| (statement, sql[text].to_owned() + ";");
-        Ok(statements(&sql)?.into_iter().map(one).collect())
+        let with_text = |Parsed { statement, text }: Parsed| (statement, sql[text].to_owned() + ";");
+        Ok(statements(&sql)?.into_iter().map(with_text).collect())
     }
 
     /// Executes a statement. `now` is the wall-clock time.
@@ -132,25 +133,14 @@ impl Engine {
             }
             Statement::AlterQuery { id, owner } => self.assign(id, owner),
             Statement::CreateType { name, if_not_exists, kind } => {
-                if self.catalog.types.contains_key(name) {
-                    if *if_not_exists {
-                        return Ok(Effect::Done(format!("{name} is already registered with type")));
-                    }
-                    return Err(Error::statement(format!(
-                        "Cannot register custom type '{name}' since it is already registered"
-                    )));
-                }
-                let kind = self.catalog.resolve(kind)?;
-                let done = format!("Registered custom type with name '{name}' and SQL type {kind}");
-                self.catalog.types.insert(name.clone(), kind);
-                Ok(Effect::Done(done))
+                self.create_type(name, *if_not_exists, kind)
             }
             Statement::DropType { name, if_exists } => match self.catalog.types.remove(name) {
                 None if !if_exists => Err(Error::statement(format!("Type {name} does not exist."))),
                 _ => Ok(Effect::Done(format!("Dropped type '{name}'"))),
             },
             Statement::CreateFunction(create) => {
-                if self.sql_function(&create.name)? && !create.or_replace {
+                if self.has_sql_function(&create.name)? && !create.or_replace {
                     return Err(Error::statement(format!("Function {} already exists.", create.name)));
                 }
                 let function = user_functions::define(create, &self.catalog, sql)?;
@@ -158,7 +148,7 @@ impl Engine {
                 Ok(Effect::Done("Function created".to_owned()))
             }
             Statement::DropFunction { name, if_exists } => {
-                if !self.sql_function(name)? && !if_exists {
+                if !self.has_sql_function(name)? && !if_exists {
                     return Err(Error::statement(format!("Function {name} does not exist.")));
                 }
                 self.catalog.functions.remove(name);
@@ -170,59 +160,18 @@ impl Engine {
             Statement::Drop { kind, name, if_exists, delete_topic } => {
                 self.drop(*kind, name, *if_exists, *delete_topic)
             }
-            Statement::Alter { kind, name, added } => {
-                let source = self.of_kind(*kind, name)?.clone();
-                let word = kind.word();
-                if source.is_read_only {
-                    return Err(Error::statement(format!(
-                        "Cannot alter {word} '{name}': ALTER operations are not supported on source {word}s."
-                    )));
-                }
-                if source.is_filled_by_query {
-                    return Err(Error::statement(format!(
-                        "ALTER command is not supported for CREATE ... AS statements: {name}"
-                    )));
-                }
-                let mut changed = (*source).clone();
-                for element in added {
-                    if element.constraint != Constraint::None {
-                        return Err(Error::statement("ALTER can only add non-key columns").at(element.at.0));
-                    }
-                    if changed.schema.find(&element.name).is_some() {
-                        return Err(Error::statement(format!(
-                            "Cannot add column `{}` to schema. A column with the same name already exists.",
-                            element.name
-                        ))
-                        .at(element.at.0));
-                    }
-                    let kind = self.catalog.resolve(&element.kind)?;
-                    changed.schema.0.push(Column { name: element.name.clone(), kind, role: Role::Value });
-                }
-                check(&changed.value, &changed.schema.values(), false)?;
-                self.catalog.insert(changed);
-                Ok(Effect::Done(format!("{} {name} altered successfully.", capital(word))))
-            }
+            Statement::Alter { kind, name, added } => self.add_columns(*kind, name, added),
             Statement::InsertSelect { target, settings, query } => {
                 self.insert_select(target, settings, query, sql)
             }
             Statement::InsertValues { target, columns, values } => {
-                let source = insert_values::target(&self.catalog, target)?;
-                let has_user_function = |value: &Expression| {
-                    value.any(&|part| matches!(part, Expression::Call { name, .. } if self.catalog.functions.contains_key(name)))
-                };
-                let resolve = |value: &Expression| match has_user_function(value) {
-                    true => Scope::default().resolve(value, "VALUES", &self.catalog),
-                    false => Ok(value.clone()),
-                };
-                let values = values.iter().map(resolve).collect::<Result<Vec<_>>>()?;
-                self.properties
-                    .row_budget()
-                    .run(|| insert_values::record(source, columns, &values, now))?
-                    .map(Effect::Insert)
+                self.insert_values(target, columns, values, now)
             }
             Statement::Terminate(id) => {
                 let ids = self.ids(id.as_deref())?;
-                ids.iter().for_each(|id| drop(self.queries.remove(id)));
+                for id in &ids {
+                    self.queries.remove(id);
+                }
                 Ok(Effect::Terminated(ids))
             }
             Statement::Pause(id) | Statement::Resume(id) => {
@@ -255,6 +204,84 @@ impl Engine {
         }
     }
 
+    /// Executes CREATE TYPE.
+    fn create_type(&mut self, name: &str, if_not_exists: bool, kind: &SqlType) -> Result<Effect> {
+        if self.catalog.types.contains_key(name) {
+            if if_not_exists {
+                return Ok(Effect::Done(format!("{name} is already registered with type")));
+            }
+            return Err(Error::statement(format!(
+                "Cannot register custom type '{name}' since it is already registered"
+            )));
+        }
+
+        let kind = self.catalog.resolve(kind)?;
+        let done = format!("Registered custom type with name '{name}' and SQL type {kind}");
+        self.catalog.types.insert(name.to_owned(), kind);
+        Ok(Effect::Done(done))
+    }
+
+    /// Executes ALTER STREAM or ALTER TABLE, which can only append value columns.
+    fn add_columns(&mut self, kind: Kind, name: &str, added: &[Element]) -> Result<Effect> {
+        let source = self.of_kind(kind, name)?.clone();
+        let word = kind.word();
+        if source.is_read_only {
+            return Err(Error::statement(format!(
+                "Cannot alter {word} '{name}': ALTER operations are not supported on source {word}s."
+            )));
+        }
+        if source.is_filled_by_query {
+            return Err(Error::statement(format!(
+                "ALTER command is not supported for CREATE ... AS statements: {name}"
+            )));
+        }
+
+        // The columns are added to a copy, so that an error leaves the catalog unchanged.
+        let mut changed = (*source).clone();
+        for element in added {
+            if element.constraint != Constraint::None {
+                return Err(Error::statement("ALTER can only add non-key columns").at(element.at.0));
+            }
+            if changed.schema.find(&element.name).is_some() {
+                return Err(Error::statement(format!(
+                    "Cannot add column `{}` to schema. A column with the same name already exists.",
+                    element.name
+                ))
+                .at(element.at.0));
+            }
+            let kind = self.catalog.resolve(&element.kind)?;
+            changed.schema.0.push(Column { name: element.name.clone(), kind, role: Role::Value });
+        }
+        check(&changed.value, &changed.schema.values(), false)?;
+
+        self.catalog.insert(changed);
+        Ok(Effect::Done(format!("{} {name} altered successfully.", capitalize(word))))
+    }
+
+    /// Builds the record of INSERT INTO … VALUES, which the caller must produce.
+    fn insert_values(
+        &self,
+        target: &str,
+        columns: &[String],
+        values: &[Expression],
+        now: i64,
+    ) -> Result<Effect> {
+        let source = insert_values::target(&self.catalog, target)?;
+
+        // Calls of user-defined functions must be resolved in the catalog before they can be compiled.
+        let is_user_function = |part: &Expression| matches!(part, Expression::Call { name, .. } if self.catalog.functions.contains_key(name));
+        let resolve = |value: &Expression| match value.any(&is_user_function) {
+            true => Scope::default().resolve(value, "VALUES", &self.catalog),
+            false => Ok(value.clone()),
+        };
+        let values = values.iter().map(resolve).collect::<Result<Vec<_>>>()?;
+
+        self.properties
+            .row_budget()
+            .run(|| insert_values::record(source, columns, &values, now))?
+            .map(Effect::Insert)
+    }
+
     /// Gives a query, and the source that it has created, to another user.
     fn assign(&mut self, id: &str, principal: &str) -> Result<Effect> {
         self.ids(Some(id))?;
@@ -263,6 +290,7 @@ impl Engine {
         let owner = owner.ok_or_else(|| {
             Error::statement(format!("Invalid owner {principal:?}: use the form 'User:alice'."))
         })?;
+
         let query = self.queries.get_mut(id).expect("its id was found");
         if query.planned.creates.is_some() {
             self.source_owners.insert(query.sink.name.clone(), owner.clone());
@@ -272,7 +300,7 @@ impl Engine {
     }
 
     /// Whether CREATE FUNCTION defined this name. A Rust function cannot be changed by a statement.
-    fn sql_function(&self, name: &str) -> Result<bool> {
+    fn has_sql_function(&self, name: &str) -> Result<bool> {
         match self.catalog.functions.get(name) {
             Some(function) if function.sql.is_none() => {
                 Err(Error::statement(format!("{name} is a Rust function of the server.")))
@@ -281,6 +309,7 @@ impl Engine {
         }
     }
 
+    /// Returns the given query id if that query exists, or the ids of all queries for `None`.
     fn ids(&self, id: Option<&str>) -> Result<Vec<String>> {
         match id {
             None => Ok(self.queries.keys().cloned().collect()),
@@ -292,8 +321,9 @@ impl Engine {
         }
     }
 
+    /// Returns the named source, which must be of the given kind.
     fn of_kind(&self, kind: Kind, name: &str) -> Result<&Arc<Source>> {
-        let word = capital(kind.word());
+        let word = capitalize(kind.word());
         let Some(source) = self.catalog.sources.get(name) else {
             let near = crate::error::did_you_mean(name, self.catalog.sources.keys().map(String::as_str));
             return Err(Error::statement(format!("{word} {name} does not exist.{near}")));
@@ -308,6 +338,7 @@ impl Engine {
         Ok(source)
     }
 
+    /// Executes CREATE STREAM or CREATE TABLE, with or without a query.
     fn create(&mut self, create: &Create, sql: &str) -> Result<Effect> {
         let Create { name, kind, or_replace, if_not_exists, is_source, query, .. } = create;
         let word = kind.word();
@@ -338,21 +369,29 @@ impl Engine {
                 )));
             }
         }
+
+        // Without a query, the statement only declares a source over a topic.
         let Some(query) = query else {
             let source = self.catalog.declared(create, &self.properties, sql)?;
             self.check_settings(create, &source)?;
-            replaceable(known.as_deref(), &source)?;
+            check_replaceable(known.as_deref(), &source)?;
             self.catalog.insert(source);
             return Ok(Effect::Created(self.catalog.sources[name].clone()));
         };
+
+        // A replacement continues the state of the old query, so it is planned with the old query's plan version.
+        // The version is reset before a planning error is returned.
         let old = self.queries.values().find(|query| query.sink.name == *name).map(|query| query.id.clone());
         self.catalog.replaced_version = old.as_ref().map(|id| self.queries[id].planned.version);
         let planned = plan(query, &self.catalog, &self.properties, Target::Create { create, sql });
         self.catalog.replaced_version = None;
         let planned = planned?;
+
         let source = planned.creates.clone().expect("the statement makes a source");
         self.check_settings(create, &source)?;
-        replaceable(known.as_deref(), &source)?;
+        check_replaceable(known.as_deref(), &source)?;
+
+        // The new plan must be able to read what the old plan has stored.
         if !self.catalog.is_legacy()
             && old.as_ref().is_some_and(|id| self.queries[id].planned.state != planned.state)
         {
@@ -369,6 +408,7 @@ impl Engine {
                  over a table, or a subquery that is a table, so must conditions, functions and the columns of subqueries. Drop it and create it again."
             )));
         }
+
         let prefix = if *kind == Kind::Stream { "CSAS" } else { "CTAS" };
         let id = old.unwrap_or_else(|| self.new_id(&format!("{prefix}_{name}")));
         self.catalog.insert(source);
@@ -379,17 +419,19 @@ impl Engine {
         loop {
             self.next_query += 1;
             let id = format!("{prefix}_{}", self.next_query).to_uppercase();
-            // A QUERY_ID may have taken it.
+            // An INSERT INTO may have taken this id with its QUERY_ID setting.
             if !self.queries.contains_key(&id) || self.catalog.replays_format_before(10) {
                 return id;
             }
         }
     }
 
+    /// Registers a persistent query, replacing any query with the same id.
     fn start(&mut self, id: String, sink: &str, planned: Planned, sql: &str) -> Result<Effect> {
         let sink = self.catalog.source(sink)?.clone();
         let mut internal_topics = planned.topology.internal_topics("");
         internal_topics.extend(self.queries.get(&id).into_iter().flat_map(|old| old.internal_topics.clone()));
+
         let query = Persistent {
             id: id.clone(),
             internal_topics,
@@ -414,6 +456,7 @@ impl Engine {
     ) -> Result<Effect> {
         let sink = self.catalog.source(target)?.clone();
         let planned = plan(query, &self.catalog, &self.properties, Target::Insert(sink))?;
+
         let given = settings
             .iter()
             .find(|(name, _)| name == "QUERY_ID")
@@ -427,12 +470,13 @@ impl Engine {
 
     fn drop(&mut self, kind: Kind, name: &str, if_exists: bool, delete_topic: bool) -> Result<Effect> {
         if if_exists && !self.catalog.sources.contains_key(name) {
-            return Ok(Effect::Done(format!("{} {name} does not exist.", capital(kind.word()))));
+            return Ok(Effect::Done(format!("{} {name} does not exist.", capitalize(kind.word()))));
         }
         let source = self.of_kind(kind, name)?.clone();
         if source.is_read_only && delete_topic {
             return Err(Error::statement(format!("Cannot delete topic for read-only source: {name}")));
         }
+
         let reads = |query: &&Persistent| query.planned.reads.iter().any(|read| read.name == name);
         let readers: Vec<&str> = self.queries.values().filter(reads).map(|query| query.id.as_str()).collect();
         if !readers.is_empty() {
@@ -441,13 +485,17 @@ impl Engine {
                 readers.join(", ")
             )));
         }
+
+        // The queries that write the source end with it.
         let writers: Vec<String> = self
             .queries
             .values()
             .filter(|query| query.sink.name == name)
             .map(|query| query.id.clone())
             .collect();
-        writers.iter().for_each(|id| drop(self.queries.remove(id)));
+        for id in &writers {
+            self.queries.remove(id);
+        }
         self.catalog.sources.remove(name);
         self.source_owners.remove(name);
         self.catalog.partitions.remove(&source.topic);
@@ -456,11 +504,12 @@ impl Engine {
 }
 
 /// Checks that a replacement keeps all of a source's columns in their positions.
-fn replaceable(known: Option<&Source>, new: &Source) -> Result<()> {
+fn check_replaceable(known: Option<&Source>, new: &Source) -> Result<()> {
     let Some(known) = known else { return Ok(()) };
     let refused = |why: &str| {
         Err(Error::statement(format!("Cannot replace {} {}: {why}", known.kind.word(), known.name)))
     };
+
     if known.schema.keys() != new.schema.keys() {
         return refused("its key columns must stay");
     }
@@ -476,7 +525,7 @@ fn replaceable(known: Option<&Source>, new: &Source) -> Result<()> {
     Ok(())
 }
 
-fn capital(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut chars = word.chars();
     chars.next().map_or_else(String::new, |first| first.to_uppercase().chain(chars).collect())
 }

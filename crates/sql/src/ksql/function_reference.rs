@@ -9,12 +9,12 @@ pub(crate) struct Entry {
     /// SCALAR, AGGREGATE or TABLE.
     pub(crate) kind: &'static str,
     pub(crate) category: &'static str,
-    /// Separated by semicolons.
+    /// The signatures, separated by semicolons.
     pub(crate) signatures: String,
     pub(crate) about: String,
 }
 
-/// By category.
+/// Returns all built-in and user-defined functions, ordered by category.
 pub(crate) fn all(catalog: &Catalog) -> Vec<Entry> {
     let entry = |kind, category, (name, signatures, about): (&str, &str, &str)| Entry {
         name: name.to_owned(),
@@ -23,13 +23,15 @@ pub(crate) fn all(catalog: &Catalog) -> Vec<Entry> {
         signatures: signatures.to_owned(),
         about: about.to_owned(),
     };
+
     let scalars = CATEGORIES.iter().flat_map(|(category, all)| {
-        all.iter().map(move |one| entry("SCALAR", category, (one.name, one.signatures, one.about)))
+        all.iter()
+            .map(move |scalar| entry("SCALAR", category, (scalar.name, scalar.signatures, scalar.about)))
     });
     let lambdas = LAMBDAS.iter().map(|lambda| entry("SCALAR", "LAMBDA", *lambda));
-    let aggregates = aggregates::names()
-        .filter_map(aggregates::find)
-        .map(|one| entry("AGGREGATE", "AGGREGATE", (one.name, one.signatures, one.about)));
+    let aggregates = aggregates::names().filter_map(aggregates::find).map(|function| {
+        entry("AGGREGATE", "AGGREGATE", (function.name, function.signatures, function.about))
+    });
     let tables = crate::table_functions::table_functions().map(|function| entry("TABLE", "TABLE", function));
     let users = catalog.functions.values().map(|function| {
         entry(
@@ -42,6 +44,7 @@ pub(crate) fn all(catalog: &Catalog) -> Vec<Entry> {
             ),
         )
     });
+
     scalars.chain(lambdas).chain(aggregates).chain(tables).chain(users).collect()
 }
 
@@ -61,7 +64,7 @@ mod tests {
             );
             for Entry { name, signatures, about, .. } in entries {
                 let signatures: Vec<String> =
-                    signatures.split(';').map(|one| format!("`{}`", one.trim())).collect();
+                    signatures.split(';').map(|signature| format!("`{}`", signature.trim())).collect();
                 page +=
                     &format!("| {name} | {} | {} |\n", signatures.join("<br>"), about.replace('|', "\\|"));
             }

@@ -26,6 +26,7 @@ pub(crate) fn target<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a Source>
         }
         return Ok(source);
     }
+
     let other = catalog.sources.keys().find(|known| known.eq_ignore_ascii_case(name));
     let hint = match other {
         Some(known) if *known == known.to_uppercase() => {
@@ -52,13 +53,14 @@ pub(crate) fn record(source: &Source, columns: &[String], values: &[Expression],
     if source.windowing.is_some() {
         return Err(Error::statement(format!("Cannot insert values into windowed stream/table: {name}")));
     }
+
     let is_header = |role: &Role| matches!(role, Role::Headers | Role::Header(_));
-    let all: Vec<&str> = if columns.is_empty() {
+    let names: Vec<&str> = if columns.is_empty() {
         source.schema.0.iter().map(|column| column.name.as_str()).collect()
     } else {
         columns.iter().map(String::as_str).collect()
     };
-    let headers: Vec<&str> = all
+    let headers: Vec<&str> = names
         .iter()
         .copied()
         .filter(|name| source.schema.find(name).is_some_and(|column| is_header(&column.role)))
@@ -66,16 +68,17 @@ pub(crate) fn record(source: &Source, columns: &[String], values: &[Expression],
     if !headers.is_empty() {
         return Err(Error::statement(format!("Cannot insert into HEADER columns: {}", headers.join(", "))));
     }
-    if all.len() != values.len() {
+    if names.len() != values.len() {
         let text = format!(
             "Expected a value for each column. Expected Columns: {}. Got {} values.",
-            all.join(", "),
+            names.join(", "),
             values.len()
         );
         return Err(Error::statement(text));
     }
+
     let mut given: Vec<(&str, Value)> = Vec::new();
-    for (column, value) in all.into_iter().zip(values) {
+    for (column, value) in names.into_iter().zip(values) {
         let kind = match source.schema.find(column) {
             Some(known) => known.kind.clone(),
             None if column == "ROWTIME" => SqlType::Bigint,
@@ -87,13 +90,15 @@ pub(crate) fn record(source: &Source, columns: &[String], values: &[Expression],
                 )));
             }
         };
+
         let compiled = compile_as(value, &[], &kind).map_err(|error| {
             Error::statement(format!("Failed to insert into {}: {}", quoted(column), error.message))
         })?;
-        // Errors that other statements have left on this thread are not this one's to show.
+        // Discards the evaluation errors that other statements have left on this thread.
         problems();
         let stored = compiled.evaluate(&[]);
         crate::budget::check()?;
+
         // Coercing a literal to its column's type may drop its fraction, but nothing else.
         if matches!(value, Expression::Bigint(_) | Expression::Decimal(_) | Expression::Double(_))
             && matches!(kind, SqlType::Integer | SqlType::Bigint)
@@ -106,11 +111,13 @@ pub(crate) fn record(source: &Source, columns: &[String], values: &[Expression],
                 quoted(column)
             )));
         }
+
         given.push((column, stored));
         if let Some(problem) = problems().first() {
             return Err(Error::statement(format!("Failed to insert into {}: {problem}", quoted(column))));
         }
     }
+
     encoded(source, now, |name| {
         given.iter().find(|(known, _)| *known == name).map_or(Value::Null, |(_, value)| value.clone())
     })
@@ -137,11 +144,13 @@ pub(crate) fn from_json(
             .map_err(|why| Error::statement(format!("Can't coerce a field of {}: {why}", quoted(&name))))?;
         given.push((name, value));
     }
+
     encoded(source, now, |name| {
         given.iter().find(|(known, _)| known == name).map_or(Value::Null, |(_, value)| value.clone())
     })
 }
 
+/// Serializes a record for the source's topic. `value` returns the value of a column, or of ROWTIME, by name.
 fn encoded(source: &Source, now: i64, value: impl Fn(&str) -> Value) -> Result<Record> {
     let name = &source.name;
     let row = |role: &Role| -> Vec<Value> {
@@ -159,6 +168,7 @@ fn encoded(source: &Source, now: i64, value: impl Fn(&str) -> Value) -> Result<R
             "Failed to insert values into '{name}'. Value for primary key column(s) is required for tables"
         )));
     }
+
     let mut record = Record::new(source.topic.as_str()).timestamp(value("ROWTIME").as_i64().unwrap_or(now));
     let written = |bytes: std::result::Result<Bytes, streams::BoxError>| {
         bytes.map_err(|error| Error::statement(format!("Failed to insert values into '{name}'. {error}")))

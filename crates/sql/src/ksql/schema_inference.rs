@@ -16,10 +16,11 @@ use crate::record_formats::{Encoding, Format};
 use crate::syntax::print::quoted;
 use crate::syntax::statement::Kind;
 
-/// The columns and formats that the records of a topic have given a table. They are stored with its statement in the command topic.
+/// The columns and formats of a table, as inferred from the records of its topic. The command topic stores the result
+/// with the table's statement.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct InferredTable {
-    /// As a statement declares them.
+    /// The column list in SQL, as a CREATE statement would declare it.
     pub(crate) columns: String,
     pub(crate) key: Encoding,
     pub(crate) value: Encoding,
@@ -43,6 +44,7 @@ pub(crate) fn completed(
         if encoding.format.registers().is_none() {
             continue;
         }
+
         if is_declared {
             if encoding.schema_id.is_some() {
                 let (kind, part) = (kind.word(), if is_key { "KEY" } else { "VALUE" });
@@ -55,6 +57,8 @@ pub(crate) fn completed(
             }
             continue;
         }
+
+        // A Protobuf key with a field that is named like another column becomes a single STRUCT column.
         let mut found = found(encoding, is_key, topic, schemas)?;
         let is_taken = |field: &Field| columns.iter().any(|column| column.name == field.name);
         if is_key
@@ -69,9 +73,11 @@ pub(crate) fn completed(
         let place = if is_key { 0 } else { columns.len() };
         columns.splice(place..place, found);
     }
+
     if is_whole_message {
         key.wrap = Some(false);
     }
+
     let mut names = HashSet::new();
     match columns.iter().find(|column| !names.insert(&column.name)) {
         Some(twice) if !catalog.skips_schema_checks() => Err(Error::statement(format!(
@@ -93,17 +99,19 @@ fn check_declared_key(
     let subject = subject(topic, true);
     let Some((_, schema)) = schemas.0.latest(&subject)? else { return Ok(false) };
     let Ok(theirs) = infer(&schema, encoding.full_name.as_deref()) else { return Ok(false) };
+
     let is_readable = |ours: &SqlType| match (ours, &theirs) {
         (SqlType::Struct(ours), SqlType::Struct(theirs)) => {
             ours.is_empty()
                 || ours
                     .iter()
-                    .any(|one| theirs.iter().any(|other| one.name.eq_ignore_ascii_case(&other.name)))
+                    .any(|field| theirs.iter().any(|other| field.name.eq_ignore_ascii_case(&other.name)))
         }
         (SqlType::String, _) => true,
         (SqlType::Struct(_), _) | (_, SqlType::Struct(_)) => false,
         _ => true,
     };
+
     let is_wrapped = encoding.is_wrapped(columns.len(), true);
     if is_readable(&if is_wrapped { SqlType::Struct(columns.into()) } else { columns[0].kind.clone() }) {
         return Ok(false);
@@ -123,6 +131,7 @@ fn list<'a>(columns: impl Iterator<Item = (&'a String, &'a SqlType)>) -> String 
     columns.map(|(name, kind)| format!("{} {kind}", quoted(name))).collect::<Vec<_>>().join(", ")
 }
 
+/// Returns the schema with the encoding's id, or else the latest schema of the topic's subject.
 fn registered(
     encoding: &Encoding,
     is_key: bool,
@@ -154,8 +163,10 @@ fn found(encoding: &Encoding, is_key: bool, topic: &str, schemas: &SchemasRef) -
             subject(topic, is_key)
         ))
     })?;
+
     // Unquoted SQL names are upper case. A schema selected by id keeps its field names.
     let kind = if encoding.schema_id.is_some() { kind } else { upper(&kind) };
+
     let alone = if is_key { "ROWKEY" } else { "ROWVAL" };
     let is_record = if is_key { encoding.format == Format::Protobuf } else { encoding.wrap != Some(false) };
     match kind {
@@ -164,6 +175,7 @@ fn found(encoding: &Encoding, is_key: bool, topic: &str, schemas: &SchemasRef) -
     }
 }
 
+/// Returns the type with all field names in upper case.
 fn upper(kind: &SqlType) -> SqlType {
     match kind {
         SqlType::Array(item) => SqlType::array(upper(item)),
@@ -186,6 +198,7 @@ pub(crate) fn check_registered(
     if encoding.schema_id.is_none() || columns.is_empty() {
         return Ok(());
     }
+
     let wanted = found(encoding, is_key, "", schemas)?;
     let part = if is_key { "key" } else { "value" };
     if is_key && !encoding.is_wrapped(columns.len(), is_key) {
@@ -195,7 +208,8 @@ pub(crate) fn check_registered(
     } else if columns.iter().all(|column| wanted.contains(column)) && in_order(columns, &wanted) {
         return Ok(());
     }
-    let list = |columns: &[Field]| list(columns.iter().map(|one| (&one.name, &one.kind)));
+
+    let list = |columns: &[Field]| list(columns.iter().map(|column| (&column.name, &column.kind)));
     let wrong: Vec<Field> = columns.iter().filter(|column| !wanted.contains(column)).cloned().collect();
     Err(Error::statement(format!(
         "The following {part} columns are changed, missing or reordered: [{}]. Schema from schema registry is [{}]",
@@ -206,6 +220,6 @@ pub(crate) fn check_registered(
 
 fn in_order(columns: &[Field], wanted: &[Field]) -> bool {
     let places: Vec<_> =
-        columns.iter().filter_map(|one| wanted.iter().position(|other| other == one)).collect();
+        columns.iter().filter_map(|column| wanted.iter().position(|other| other == column)).collect();
     places.is_sorted()
 }

@@ -49,17 +49,19 @@ pub(crate) fn aggregation(calls: &[String], groups: &[String], window: Option<Wi
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StoredPlan {
     pub(crate) version: u32,
-    /// The queries that were numbered before it. Its id names its group, topics and files, and must not depend on whether an
-    /// earlier statement can still be executed.
+    /// How many queries were numbered before this query. A query's id names its consumer group, topics and files, so
+    /// the id must not depend on whether an earlier statement can still be executed.
     pub(crate) queries_before: usize,
     pub(crate) operators: Vec<String>,
-    /// Its stores and topics.
+    /// The names of the query's stores and topics, sorted.
     pub(crate) state: Vec<String>,
 }
 
 impl StoredPlan {
     pub(crate) fn new(planned: &crate::ksql::streaming_query::Planned, queries_before: usize) -> Self {
         let (outline, topology) = (&planned.outline, &planned.topology);
+
+        // The names of the stores and topics are parsed from the topology's description.
         let description = topology.describe();
         let mut state = Vec::new();
         for (start, end, kind) in
@@ -71,6 +73,7 @@ impl StoredPlan {
         }
         state.sort();
         state.dedup();
+
         Self {
             version: planned.version.0,
             queries_before,

@@ -13,7 +13,8 @@ use crate::ksql::streaming_query::{Part, Scope, Slot};
 use crate::syntax::expression::Expression;
 use crate::syntax::statement::CreateFunction;
 
-/// Functions call each other, so a few short ones could otherwise take forever, or overflow the stack.
+/// The most operations in a function, including the functions that it calls. A few short functions that call each
+/// other could otherwise take forever, or overflow the stack.
 const COST_MAX: usize = 2000;
 
 /// A scalar function written in Rust, for [`Server::connect_with`](crate::Server::connect_with).
@@ -90,9 +91,11 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Compiles a function. It keeps the functions that it calls as they are now.
+/// Compiles CREATE FUNCTION. The result keeps the current definitions of the functions that it calls, even if those
+/// are replaced later.
 pub(crate) fn define(create: &CreateFunction, catalog: &Catalog, sql: &str) -> Result<UserFunction> {
     check_name(&create.name)?;
+
     let mut scope = Scope::default();
     for parameter in &create.parameters {
         if !scope.named(None, &parameter.name).is_empty() {
@@ -105,6 +108,7 @@ pub(crate) fn define(create: &CreateFunction, catalog: &Catalog, sql: &str) -> R
             part: Part::Value,
         });
     }
+
     let (result, body) = (catalog.resolve(&create.result)?, scope.resolve(&create.body, "RETURN", catalog)?);
     let (cost, is_volatile) = (cost(&body), body.volatile_call().is_some());
     if cost > COST_MAX {
@@ -113,10 +117,13 @@ pub(crate) fn define(create: &CreateFunction, catalog: &Catalog, sql: &str) -> R
             create.name
         )));
     }
+
+    // The fingerprint changes with the definition of this function or of any function that it calls.
     let mut hasher = DefaultHasher::new();
     (format!("{:?} {result} {}", scope.kinds(), scope.shown(&body)), fingerprints(&body, catalog))
         .hash(&mut hasher);
-    let wrong = |error: Error| Error {
+
+    let in_function = |error: Error| Error {
         message: format!("{} RETURNS {result}: {}", create.name, error.message),
         ..error
     };
@@ -124,7 +131,7 @@ pub(crate) fn define(create: &CreateFunction, catalog: &Catalog, sql: &str) -> R
         compile(&body, &scope.kinds()).is_ok_and(|body| body.kind.is_some_and(|kind| kind.is_number()));
     let body =
         if is_number && result.is_number() { Expression::Cast(Box::new(body), result.clone()) } else { body };
-    let run = compile_as(&body, &scope.kinds(), &result).map_err(wrong)?.run;
+    let run = compile_as(&body, &scope.kinds(), &result).map_err(in_function)?.run;
     let body: Body = Box::new(move |row| run(&Env { row, variables: &[] }));
     Ok(UserFunction {
         name: create.name.clone(),
@@ -149,6 +156,7 @@ pub(crate) fn fingerprints(expression: &Expression, catalog: &Catalog) -> Vec<u6
     own.map(|function| function.fingerprint).into_iter().chain(others).collect()
 }
 
+/// Counts the operations of an expression, including those inside the user-defined functions that it calls.
 fn cost(expression: &Expression) -> usize {
     let own = if let Expression::UserCall(function, _) = expression { function.cost } else { 1 };
     own + expression.parts().into_iter().map(cost).sum::<usize>()

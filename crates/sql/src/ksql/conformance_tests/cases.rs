@@ -129,9 +129,10 @@ fn expanded(test: &Json) -> Vec<Json> {
             .flat_map(|test| {
                 values.iter().map(|value| {
                     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-                    let mut one: Json = serde_json::from_str(&test.to_string().replace(mark, &text)).unwrap();
-                    one["name"] = format!("{} - {text}", one["name"].as_str().unwrap()).into();
-                    one
+                    let mut variant: Json =
+                        serde_json::from_str(&test.to_string().replace(mark, &text)).unwrap();
+                    variant["name"] = format!("{} - {text}", variant["name"].as_str().unwrap()).into();
+                    variant
                 })
             })
             .collect();
@@ -146,7 +147,7 @@ pub(super) fn text(value: &Json) -> String {
 }
 
 fn messages(list: &Json) -> Vec<Message> {
-    let one = |record: &Json| Message {
+    let message = |record: &Json| Message {
         topic: text(&record["topic"]),
         key: record["key"].clone(),
         value: record["value"].clone(),
@@ -154,7 +155,7 @@ fn messages(list: &Json) -> Vec<Message> {
         window: record["window"]["start"].as_i64().zip(record["window"]["end"].as_i64()),
         headers: record["headers"].as_array().into_iter().flatten().map(header).collect(),
     };
-    list.as_array().into_iter().flatten().map(one).collect()
+    list.as_array().into_iter().flatten().map(message).collect()
 }
 
 fn header(header: &Json) -> (String, Option<Vec<u8>>) {
@@ -191,7 +192,9 @@ fn schemas(topics: &Json, statements: &str) -> Vec<Registered> {
                     .map(|id| id as i32)
                     .or((topic["name"] == "OUTPUT" && statements.contains(&format!("{part}_schema_id=2")))
                         .then_some(2)),
-                references: references.map(|one| (text(&one["name"]), text(&one["schema"]))).collect(),
+                references: references
+                    .map(|reference| (text(&reference["name"]), text(&reference["schema"])))
+                    .collect(),
             });
         }
     }

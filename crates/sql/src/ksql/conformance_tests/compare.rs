@@ -13,7 +13,7 @@ pub(super) fn same(expected: &Json, found: &Json) -> bool {
                 exact.or_else(any).cloned().unwrap_or_default()
             };
             b.keys().all(|name| same(&value(a, name), &value(b, name)))
-                && a.iter().all(|(name, one)| one.is_null() || same(one, &value(b, name)))
+                && a.iter().all(|(name, field)| field.is_null() || same(field, &value(b, name)))
         }
         (Json::Array(a), Json::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b)),
         (a, b) if is_number(a) || is_number(b) => same_number(&text(a), &text(b)),

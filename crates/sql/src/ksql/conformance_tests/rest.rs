@@ -109,8 +109,8 @@ pub(super) fn compare(
         return Err(format!("ROWS {} instead of {}{}", rows.len(), wanted.len(), list()).into());
     }
     let mut left: Vec<&Json> = rows.iter().collect();
-    for one in wanted.iter().filter(|_| !any_rows) {
-        let place = left.iter().position(|row| same(one, row)).filter(|place| any_order || *place == 0);
+    for expected in wanted.iter().filter(|_| !any_rows) {
+        let place = left.iter().position(|row| same(expected, row)).filter(|place| any_order || *place == 0);
         let Some(place) = place else { return Err(format!("ROW missing{}", list()).into()) };
         left.remove(place);
     }

@@ -191,7 +191,7 @@ pub(super) fn check_schema(engine: &Engine, name: &str, schema: &str) -> Result<
         .schema
         .0
         .iter()
-        .map(|one| (one.name.clone(), one.kind.clone(), one.role == Role::Key))
+        .map(|column| (column.name.clone(), column.kind.clone(), column.role == Role::Key))
         .collect();
     if expected == found {
         return Ok(());

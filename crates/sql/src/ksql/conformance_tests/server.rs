@@ -239,10 +239,10 @@ impl Run<'_> {
                 continue;
             }
             let polled = consumer.poll(Duration::from_millis(20)).await?.into_iter();
-            records.extend(polled.map(|one| Record {
-                key: one.key,
-                value: one.value,
-                ..Record::new(topic).timestamp(one.timestamp)
+            records.extend(polled.map(|consumed| Record {
+                key: consumed.key,
+                value: consumed.value,
+                ..Record::new(topic).timestamp(consumed.timestamp)
             }));
         }
         Ok(records)

@@ -8,17 +8,30 @@ use crate::settings::With;
 use crate::syntax::statement::{Create, Kind, Statement};
 
 impl Engine {
+    /// Refuses to delete a topic that other sources use, and any setting of INSERT INTO other than QUERY_ID.
     pub(super) fn check_statement(&self, statement: &Statement) -> Result<()> {
-        let refusal = match statement {
-_ if self.catalog.is_legacy() => None,
-Statement::Drop { name, delete_topic: true, .. } => self.catalog.sources.get(name).and_then(|source| {
-let (topic, others) = (&source.topic, self.sharing_topic(source).join(", "));
-(!others.is_empty()).then(|| format!("Refusing to delete topic. Found other data sources ({others}) using topic {topic}"))
-}),
-Statement::InsertSelect { settings, .. } => settings.iter().find(|(name, _)| name != "QUERY_ID").map(|(name, _)| format!("Invalid config variable(s) in the WITH clause: {name}")),
-_ => None,
-};
-        refusal.map_or(Ok(()), |message| Err(Error::statement(message)))
+        if self.catalog.is_legacy() {
+            return Ok(());
+        }
+
+        if let Statement::Drop { name, delete_topic: true, .. } = statement
+            && let Some(source) = self.catalog.sources.get(name)
+        {
+            let topic = &source.topic;
+            let others = self.sharing_topic(source).join(", ");
+            if !others.is_empty() {
+                return Err(Error::statement(format!(
+                    "Refusing to delete topic. Found other data sources ({others}) using topic {topic}"
+                )));
+            }
+        }
+
+        if let Statement::InsertSelect { settings, .. } = statement
+            && let Some((name, _)) = settings.iter().find(|(name, _)| name != "QUERY_ID")
+        {
+            return Err(Error::statement(format!("Invalid config variable(s) in the WITH clause: {name}")));
+        }
+        Ok(())
     }
 
     /// The other sources on the same topic.
@@ -31,7 +44,8 @@ _ => None,
             .collect()
     }
 
-    /// Records are written with the schema of the id, whatever the format says.
+    /// Checks that the schema named by a schema id is of the declared format. Records would otherwise be written with
+    /// that schema, whatever the format says.
     fn check_schema_type(&self, encoding: &Encoding, part: &str) -> Result<()> {
         let Some(id) = encoding.schema_id.filter(|_| encoding.format.registers().is_some()) else {
             return Ok(());
@@ -51,10 +65,12 @@ _ => None,
         Ok(())
     }
 
+    /// Refuses settings of the WITH clause that are out of range or that would have no effect.
     pub(super) fn check_settings(&self, create: &Create, source: &Source) -> Result<()> {
         if self.catalog.is_legacy() {
             return Ok(());
         }
+
         let with = With::read(&create.settings)?;
         for (name, least, most) in [
             ("RETENTION_MS", -1, i64::MAX),
@@ -67,6 +83,7 @@ _ => None,
                 )));
             }
         }
+
         if create.query.is_none()
             && self.catalog.plan_version().validates_windows()
             && let Some(Windowing::Time { size: ..=0, .. }) = source.windowing
@@ -77,6 +94,8 @@ _ => None,
             self.check_schema_type(&source.key, "KEY")?;
             self.check_schema_type(&source.value, "VALUE")?;
         }
+
+        // Each entry is a setting, whether it applies to this source, and the reason to show if it does not.
         let has = |name| with.text(name).is_some();
         let conditions = [
             (
