@@ -410,18 +410,21 @@ pub async fn plan_reset(
 ) -> Result<Vec<OffsetReset>> {
     let admin = session.admin().await?;
     let group = offset_snapshot::groups(admin, Some(name)).await?.pop();
-    if let Some(state) = group
-        .as_ref()
-        .and_then(|group| group.listing.state)
-        .filter(|state| !matches!(state, GroupState::Empty | GroupState::Dead))
+    let state = group.as_ref().and_then(|group| group.listing.state);
+    if let Some(state) = state
+        && !matches!(state, GroupState::Empty | GroupState::Dead)
     {
         return Err(Error::new(
             ErrorKind::Conflict,
             format!("Group '{name}' has members (it is {state}). Stop them first."),
         ));
     }
+
     let current = group.map(|group| group.offsets).unwrap_or_default();
-    let mut partitions: BTreeSet<_> = current.keys().filter(|_| scope.is_empty()).cloned().collect();
+    let mut partitions: BTreeSet<TopicPartition> = BTreeSet::new();
+    if scope.is_empty() {
+        partitions.extend(current.keys().cloned());
+    }
     for entry in scope {
         let (topic, indexes) = parse_scope(entry)?;
         let indexes =
@@ -431,8 +434,11 @@ pub async fn plan_reset(
     if partitions.is_empty() {
         return Err(Error::invalid(format!("Group '{name}' has no offsets. Name a topic.")));
     }
+
     let topics = topics_of(admin, partitions.iter().collect()).await?;
     let logs = position::logs(&topics, partitions)?;
+
+    // In a reset, `-10` and `+10` count from the committed offset, and not from an end of the log.
     let shift = match to {
         Position::Back(count) => Some(-count),
         Position::Forward(count) => Some(count),

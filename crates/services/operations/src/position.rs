@@ -60,7 +60,7 @@ impl FromStr for Position {
 }
 
 impl Position {
-    /// Refuses an offset beyond all these ends.
+    /// Refuses a position that names an offset beyond the log end of every partition.
     pub(crate) fn check_reached(self, ends: impl Iterator<Item = i64>) -> Result<()> {
         match self {
             Self::Offset(offset) | Self::Forward(offset) => records::check_offset(offset, ends),
@@ -68,7 +68,7 @@ impl Position {
         }
     }
 
-    /// Returns its offset in each partition.
+    /// Returns this position's offset in each partition.
     pub(crate) async fn resolve(self, admin: &Admin, logs: &Logs) -> Result<HashMap<TopicPartition, i64>> {
         let targets = logs.iter().map(|(partition, log)| (partition.clone(), self.target(log))).collect();
         let resolved = offset_targets::resolve_in_logs(admin, &targets, logs).await?;
@@ -86,7 +86,8 @@ impl Position {
         }
     }
 
-    /// Like [`Self::resolve`], for where reading stops. That may be beyond the end, unless it has the size of a timestamp.
+    /// Like [`Self::resolve`], for the position at which reading stops. An offset beyond the end of the log is
+    /// accepted, unless it is so large that a timestamp was probably meant.
     pub(crate) async fn resolve_end(
         self,
         admin: &Admin,
@@ -99,7 +100,7 @@ impl Position {
     }
 }
 
-/// Returns the logs of these partitions. `topics` has the offsets of both ends.
+/// Returns the range of offsets that each partition holds. `topics` must have the start and end offsets.
 pub(crate) fn logs(topics: &Topics, partitions: impl IntoIterator<Item = TopicPartition>) -> Result<Logs> {
     let mut logs = Logs::new();
     for partition in partitions {

@@ -26,28 +26,31 @@ impl Filter {
         self.0.unseen_field()
     }
 
-    /// Returns a sentence after a space about what was meant in place of that field, or nothing.
+    /// Returns a hint about what was meant in place of [`Self::unseen_field`], or an empty string. The hint begins
+    /// with a space, so that it can be appended to a message.
     pub(super) fn unseen_field_advice(&self) -> String {
         self.0.unseen_field_advice()
     }
 
+    /// Tests a record. `key` and `value` are the record's key and value, decoded as text.
     pub(super) fn matches(
         &mut self,
         record: &ConsumerRecord,
         key: Option<&str>,
         value: Option<&str>,
     ) -> Result<bool, String> {
-        Ok(self.0.matches(&Texts { record, key, value })?)
+        Ok(self.0.matches(&DecodedRecord { record, key, value })?)
     }
 }
 
-struct Texts<'a> {
+/// A record with its key and value as text, in the form that a predicate tests.
+struct DecodedRecord<'a> {
     record: &'a ConsumerRecord,
     key: Option<&'a str>,
     value: Option<&'a str>,
 }
 
-impl Candidate for Texts<'_> {
+impl Candidate for DecodedRecord<'_> {
     fn key(&self) -> Option<&str> {
         self.key
     }
