@@ -42,7 +42,8 @@ pub(crate) const PROPERTY: &str = "ksql.postgres.listener";
 const SERVER_VERSION: &str = "15.0";
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-/// Connections beyond the limit of sessions, which can cancel a query or are told of that limit.
+/// How many connections are accepted beyond the limit of sessions. A spare connection can cancel a query, or receive
+/// the error that names the limit.
 const SPARE_CONNECTIONS: usize = 32;
 
 /// An error response.
@@ -51,7 +52,7 @@ struct Failure {
     /// The SQLSTATE.
     code: &'static str,
     message: String,
-    /// In the statement's text, in bytes.
+    /// The byte offset of the error in the statement's text.
     offset: Option<usize>,
 }
 
@@ -71,16 +72,15 @@ impl Failure {
 
     fn response(&self, severity: &str, sql: &str) -> Backend {
         let mut fields = fields(severity, self.code, &self.message);
-        fields.extend(
-            self.offset
-                .and_then(|offset| sql.get(..offset))
-                .map(|before| (b'P', (before.chars().count() + 1).to_string())),
-        );
+        // PostgreSQL's position field counts characters, from 1.
+        if let Some(before) = self.offset.and_then(|offset| sql.get(..offset)) {
+            fields.push((b'P', (before.chars().count() + 1).to_string()));
+        }
         Backend::ErrorResponse(ErrorResponse::new(fields))
     }
 }
 
-/// The fields of an error or a notice. A NUL in a user's text would end one early.
+/// Returns the fields of an error or a notice. A NUL in the message is escaped, because it would end the field early.
 fn fields(severity: &str, code: &str, message: &str) -> Vec<(u8, String)> {
     let message = message[..message.floor_char_boundary(8000)].replace('\0', "\\0");
     vec![(b'S', severity.to_owned()), (b'V', severity.to_owned()), (b'C', code.to_owned()), (b'M', message)]
@@ -126,13 +126,15 @@ pub(crate) async fn serve(
             accepted = listener.accept(), if connections.len() < sessions_max() + SPARE_CONNECTIONS => accepted,
         };
         let Ok((stream, _)) = stream else {
-            // Probably out of file descriptors.
+            // The process has probably run out of file descriptors, so retrying at once would spin.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
+
         let _ = stream.set_nodelay(true);
         let _ = sockopt::set_socket_keepalive(&stream, true);
         let _ = sockopt::set_tcp_keepidle(&stream, KEEPALIVE_IDLE);
+
         let (server, access, budget, cancellations) =
             (server.clone(), access.clone(), budget.clone(), cancellations.clone());
         connections.spawn(async move {
@@ -144,12 +146,16 @@ pub(crate) async fn serve(
             else {
                 return;
             };
+
             if cancellations.lock().len() >= sessions_max() {
                 let message = "too many connections: close some, or raise the server's limit of open files";
                 return client.outgoing.fail(&Failure::new("53300", message)).await;
             }
+
+            // The client presents this key, a process id and a secret, to cancel its query.
             let secret = u128::from_str_radix(&security::random_text(), 16).expect("it is hexadecimal");
-            let (key, cancel) = (((secret >> 32) as i32 & i32::MAX, secret as i32), Arc::new(Notify::new()));
+            let key = ((secret >> 32) as i32 & i32::MAX, secret as i32);
+            let cancel = Arc::new(Notify::new());
             cancellations.lock().insert(key, cancel.clone());
             connection::run(server, client, dialect, key, &cancel).await;
             cancellations.lock().remove(&key);

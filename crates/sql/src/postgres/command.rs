@@ -1,4 +1,4 @@
-//! What a statement from a PostgreSQL client asks for. Pure.
+//! Parses a statement from a PostgreSQL client into the command that it asks for. This module does no I/O.
 
 use super::connectors::ConnectorCommand;
 use super::definitions::Savepoint;
@@ -24,33 +24,34 @@ pub(super) enum Command {
         cursor: String,
         count: usize,
         is_move: bool,
-        /// How long it waits for the rows of a subscription.
+        /// How long the FETCH waits for the rows of a subscription.
         timeout: Option<std::time::Duration>,
     },
-    /// One cursor, or all.
+    /// Closes the named cursor, or all cursors.
     Close(Option<String>),
     Query(Box<Query>),
     Explain(Box<Query>),
     /// A query of `pg_catalog`.
     Catalog,
-    /// A parameter of the PostgreSQL session. Without a value it is reset.
+    /// Sets a parameter of the PostgreSQL session. Without a value, the parameter is reset.
     Set(String, Option<String>),
     Show(String),
     /// `SET 'name' = 'value'`, UNSET and the like.
     Session(Box<Statement>),
     /// Transactions keep portals open and collect definitions: every query sees the latest data.
     Begin(Modes),
-    /// SET TRANSACTION, or the same for later transactions.
+    /// SET TRANSACTION or, if `is_default`, SET SESSION CHARACTERISTICS, which applies to later transactions.
     SetModes {
         modes: Modes,
         is_default: bool,
     },
     /// SET LOCAL.
     Local(Box<Command>),
+    /// COMMIT or ROLLBACK, with its command tag.
     End(&'static str),
     /// A command that has nothing to act on without writes, cursors and notifications.
     NoOp(&'static str),
-    /// One prepared statement, or all.
+    /// Drops the named prepared statement, or all of them. The second field is the command tag.
     Deallocate(Option<String>, &'static str),
 }
 
@@ -61,7 +62,7 @@ pub(super) struct Modes {
     pub(super) is_read_only: Option<bool>,
 }
 
-/// The number of parameters, and those that stand for a number of rows.
+/// Returns the number of a statement's parameters, and the indexes of the parameters that follow LIMIT or OFFSET.
 pub(super) fn parameters(sql: &str) -> (usize, Vec<usize>) {
     if pg_catalog::is_catalog_query(sql) {
         let numbers = sql.split('$').skip(1).filter_map(|rest| {
@@ -69,6 +70,7 @@ pub(super) fn parameters(sql: &str) -> (usize, Vec<usize>) {
         });
         return (numbers.max().unwrap_or(0).into(), Vec::new());
     }
+
     let (mut count, mut row_counts) = (0, Vec::new());
     for pair in tokens(sql).unwrap_or_default().windows(2) {
         let Token::Parameter(number) = pair[1].token else { continue };
@@ -94,7 +96,8 @@ fn text(token: &Token) -> &str {
     }
 }
 
-/// Parses `a.b = value`. Of the names that clients set, only those of query properties have dots.
+/// Parses `a.b = value` as the setting of a query property. Only the names of query properties have dots, which tells
+/// them from PostgreSQL's parameters.
 fn property_setting(tokens: &[Token]) -> Option<Statement> {
     let is_sign = |token: &Token| text(token) == "=" || text(token).eq_ignore_ascii_case("to");
     let (name, value) = tokens.split_at(tokens.iter().position(is_sign)?);
@@ -120,6 +123,7 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
     let word =
         |token: &Token| if let Token::Word(word) = token { word.to_lowercase() } else { String::new() };
     let words: Vec<String> = all.iter().take(8).map(word).collect();
+
     let joined = |tokens: &[Token]| tokens.iter().map(text).collect::<String>();
     let has = |wanted: &str| all.iter().any(|token| word(token) == wanted);
     let modes = || Modes {
@@ -130,6 +134,7 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
         Some(Token::Word(word)) => word.to_lowercase(),
         other => other.map(text).unwrap_or_default().to_owned(),
     };
+
     let command = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => Command::Empty,
         ["begin", ..] | ["start", "transaction", ..] => Command::Begin(modes()),
@@ -180,27 +185,27 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
         | ["select", name @ ("current_catalog" | "current_schema" | "current_user" | "session_user")] => {
             return parse(&format!("SELECT {name}() AS {name}"), Vec::new());
         }
-        _ => {
-            let mut statements = statements_with(sql, parameters)?;
-            match (statements.pop().map(|parsed| parsed.statement), statements.is_empty()) {
-                (_, false) => {
-                    return Err(Failure::new(
-                        "42601",
-                        "A prepared statement cannot contain several statements.",
-                    ));
-                }
-                (Some(Statement::Select(query)), _) => Command::Query(Box::new(query)),
-                (Some(Statement::Explain(ref inner)), _) if let Statement::Select(query) = &**inner => {
-                    Command::Explain(Box::new(query.clone()))
-                }
-                (Some(statement @ (Statement::Set { .. } | Statement::Unset(_))), _) => {
-                    Command::Session(Box::new(statement))
-                }
-                _ => {
-                    return Err(Failure::new(NOT_SUPPORTED, ONLY_QUERIES));
-                }
-            }
-        }
+        _ => parse_ksql_statement(sql, parameters)?,
     };
+
     Ok(if words.iter().take(2).eq(["set", "local"]) { Command::Local(Box::new(command)) } else { command })
+}
+
+/// Parses a statement in ksqlDB's dialect. Only queries, EXPLAIN of a query, SET and UNSET are accepted.
+fn parse_ksql_statement(sql: &str, parameters: Vec<Expression>) -> Result<Command> {
+    let mut statements = statements_with(sql, parameters)?;
+    if statements.len() > 1 {
+        return Err(Failure::new("42601", "A prepared statement cannot contain several statements."));
+    }
+
+    match statements.pop().map(|parsed| parsed.statement) {
+        Some(Statement::Select(query)) => Ok(Command::Query(Box::new(query))),
+        Some(Statement::Explain(ref inner)) if let Statement::Select(query) = &**inner => {
+            Ok(Command::Explain(Box::new(query.clone())))
+        }
+        Some(statement @ (Statement::Set { .. } | Statement::Unset(_))) => {
+            Ok(Command::Session(Box::new(statement)))
+        }
+        _ => Err(Failure::new(NOT_SUPPORTED, ONLY_QUERIES)),
+    }
 }

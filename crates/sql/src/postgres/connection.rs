@@ -29,7 +29,7 @@ const NAMED_BYTES_MAX: usize = 8 << 20;
 pub(super) struct Connection {
     pub(super) server: Server,
     pub(super) dialect: Dialect,
-    /// The name that the client gave.
+    /// The user name from the client's startup message.
     pub(super) user: String,
     pub(super) outgoing: Outgoing,
     pub(super) identity: Identity,
@@ -39,14 +39,17 @@ pub(super) struct Connection {
     pub(super) portals: HashMap<String, Portal>,
     pub(super) is_in_transaction: bool,
     pub(super) transaction: super::definitions::Transaction,
-    /// The settings and query properties without the changes of SET LOCAL, if there are any.
+    /// The settings and query properties that apply again when the transaction ends. This is `None` unless SET LOCAL
+    /// has changed them.
     pub(super) lasting: Option<(Settings, std::collections::BTreeMap<String, String>)>,
     /// The statement that an error's position refers to.
     pub(super) sql: String,
-    /// The name that the client was last told.
+    /// The name of the time zone that was last reported to the client.
     reported_time_zone: String,
 }
 
+/// Serves a client that has logged in, until it leaves. `key` is the process id and secret with which the client can
+/// cancel a query, and `cancel` is notified when it does.
 pub(super) async fn run(
     server: Server,
     Client { mut incoming, outgoing, identity, parameters }: Client,
@@ -65,27 +68,28 @@ pub(super) async fn run(
         constant("session_user", user.clone()),
         constant("current_schema", "public".to_owned()),
     ];
-    let (session, (settings, statements, portals, sql)) =
-        (Session { functions, ..Session::default() }, Default::default());
+
     let mut connection = Connection {
         server,
         dialect,
         user,
         outgoing,
         identity,
-        session,
-        settings,
-        statements,
-        portals,
+        session: Session { functions, ..Session::default() },
+        settings: Settings::default(),
+        statements: HashMap::new(),
+        portals: HashMap::new(),
         is_in_transaction: false,
         transaction: Default::default(),
         lasting: None,
-        sql,
+        sql: String::new(),
         reported_time_zone: String::new(),
     };
+
     if let Err(failure) = connection.greet(parameters, key).await {
         return connection.outgoing.fail(&failure).await;
     }
+
     // After an error, the messages of an extended query are skipped up to its Sync.
     let mut is_skipping = false;
     loop {
@@ -98,6 +102,7 @@ pub(super) async fn run(
         if is_skipping && !ends_cycle {
             continue;
         }
+
         let timeout = connection.settings.statement_timeout.unwrap_or(Duration::MAX);
         let outcome = tokio::select! {
             biased;
@@ -107,6 +112,7 @@ pub(super) async fn run(
             }
             () = incoming.closed() => return,
         };
+
         is_skipping = outcome.is_err() && !ends_cycle;
         if connection.finish(outcome, ends_cycle).await.is_err() {
             return;
@@ -114,6 +120,8 @@ pub(super) async fn run(
     }
 }
 
+/// Stores a prepared statement or a portal, within the limits of a connection. The unnamed entry is never refused,
+/// because it replaces the previous unnamed entry.
 pub(super) fn insert<T>(
     all: &mut HashMap<String, T>,
     name: Option<String>,
@@ -137,6 +145,8 @@ pub(super) fn insert<T>(
 }
 
 impl Connection {
+    /// Applies the parameters of the startup message, and sends the server's parameters, the cancellation key and the
+    /// first ReadyForQuery.
     async fn greet(
         &mut self,
         parameters: impl IntoIterator<Item = (String, String)>,
@@ -162,10 +172,13 @@ impl Connection {
                 }
             }
         }
+
+        // RESET returns to the values that the client has connected with.
         if let Some(default) = &mut self.settings.default_time_zone {
             default.clone_from(&self.settings.time_zone);
         }
         self.settings.starts_read_only = self.settings.is_read_only();
+
         self.report_time_zone()?;
         for (name, value) in FIXED {
             self.outgoing
@@ -175,7 +188,8 @@ impl Connection {
         self.finish(Ok(()), true).await
     }
 
-    /// Without logins a client may take any name. With them, permissions are those of its login, so no other role can apply.
+    /// Runs SET ROLE. On a server without logins, a client may take any role. With logins, the permissions are those
+    /// of the logged-in user, so every other role is refused.
     pub(super) fn set_role(&mut self, role: Option<&str>) -> Result<()> {
         let role = role.filter(|role| !["none", "default"].contains(&&*role.to_lowercase()));
         if let (Some(role), Some(user)) = (role, &self.session.user)
@@ -199,12 +213,14 @@ impl Connection {
             .push(Backend::ParameterStatus(ParameterStatus::new(TIME_ZONE.to_owned(), name.to_owned())))
     }
 
-    /// Fails if the client cannot be written to.
+    /// Reports the outcome of a message, followed by ReadyForQuery if the message ends a query cycle. Fails if the
+    /// client cannot be written to.
     async fn finish(&mut self, outcome: Result<()>, ends_cycle: bool) -> Result<()> {
         if let Err(failure) = &outcome {
             self.fail_definitions();
             self.outgoing.push(failure.response("ERROR", &self.sql))?;
         }
+
         if ends_cycle {
             if !self.is_in_transaction {
                 self.end_portals();
@@ -214,6 +230,7 @@ impl Connection {
                 if self.is_in_transaction { TransactionStatus::Transaction } else { TransactionStatus::Idle };
             self.outgoing.push(Backend::ReadyForQuery(ReadyForQuery::new(status)))?;
         }
+
         if ends_cycle || outcome.is_err() || self.outgoing.buffer.len() > 64 << 10 {
             self.outgoing.flush().await
         } else {
@@ -281,6 +298,7 @@ impl Connection {
             .ok_or_else(|| Failure::new("34000", format!("portal \"{name}\" does not exist")))
     }
 
+    /// Runs the statements of a simple query in order, and stops at the first that fails.
     async fn simple_query(&mut self, sql: &str) -> Result<()> {
         sql.clone_into(&mut self.sql);
         let mut pieces = if self.dialect == Dialect::Standard {
@@ -293,12 +311,14 @@ impl Connection {
         if pieces.len() < 2 {
             pieces = std::iter::once(0..sql.len()).collect();
         }
+
         let mut pieces = pieces.into_iter().peekable();
         while let Some(piece) = pieces.next() {
             self.transaction.is_continued = self.dialect == Dialect::Standard
                 && pieces
                     .peek()
                     .is_some_and(|next| super::standard_command::changes_views(&sql[next.clone()]));
+
             let start = piece.start;
             let outcome = async {
                 let mut portal = Portal::simple(&sql[piece], self.dialect)?;
@@ -306,6 +326,7 @@ impl Connection {
                 self.execute(&mut portal, None).await
             };
             if let Err(failure) = outcome.await {
+                // The error's offset is within one statement, but the client needs it within the whole message.
                 sql.clone_into(&mut self.sql);
                 return Err(Failure { offset: failure.offset.map(|offset| offset + start), ..failure });
             }

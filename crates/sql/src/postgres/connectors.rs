@@ -1,4 +1,5 @@
-//! The statements about connectors. They are those of ksqlDB's dialect, with unquoted names in lower case, and rows for results.
+//! The statements about connectors. They have the syntax of ksqlDB's dialect, but unquoted names are folded to lower
+//! case, and results are rows.
 //!
 //! Invariant: no result has a connector's settings, which may be secret.
 
@@ -20,12 +21,12 @@ enum Kind {
 
 pub(super) struct ConnectorCommand {
     kind: Kind,
-    /// In ksqlDB's dialect.
+    /// The statement, rewritten in ksqlDB's dialect.
     sql: String,
 }
 
 impl ConnectorCommand {
-    /// Returns `None` for any other statement.
+    /// Returns `None` if the statement is not about connectors.
     pub(super) fn parse(sql: &str) -> Option<Self> {
         let all = Vec::from_iter(tokens(sql));
         let words = Vec::from_iter(all.iter().take(7).map(|token| sql[token.clone()].to_lowercase()));
@@ -43,22 +44,26 @@ impl ConnectorCommand {
             ["show" | "list", "connector", "plugins"] => (Kind::Plugins, None),
             _ => return None,
         };
-        let setting_names = all.windows(3).filter_map(|three| {
-            let is_name = matches!(&sql[three[0].clone()], "(" | ",") && &sql[three[2].clone()] == "=";
-            is_name.then_some(&three[1])
+
+        // ksqlDB's dialect folds unquoted names to upper case, so the names of the connector and its settings are put
+        // in backticks, in lower case.
+        let setting_names = all.windows(3).filter_map(|window| {
+            let is_name = matches!(&sql[window[0].clone()], "(" | ",") && &sql[window[2].clone()] == "=";
+            is_name.then_some(&window[1])
         });
-        let mut own = String::new();
+        let mut rewritten = String::new();
         let mut copied = 0;
         for name in name.into_iter().chain(setting_names) {
             if name.start >= copied && sql[name.start..].starts_with(char::is_alphabetic) {
-                own += &format!("{}`{}`", &sql[copied..name.start], sql[name.clone()].to_ascii_lowercase());
+                rewritten +=
+                    &format!("{}`{}`", &sql[copied..name.start], sql[name.clone()].to_ascii_lowercase());
                 copied = name.end;
             }
         }
-        Some(Self { kind, sql: format!("{own}{};", &sql[copied..]) })
+        Some(Self { kind, sql: format!("{rewritten}{};", &sql[copied..]) })
     }
 
-    /// That of a statement without rows.
+    /// Returns the command tag, if the statement returns no rows.
     fn tag(&self) -> Option<&'static str> {
         match self.kind {
             Kind::Create => Some("CREATE CONNECTOR"),
@@ -72,7 +77,8 @@ fn text(value: &Json) -> Option<String> {
     (!value.is_null()).then(|| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
 }
 
-/// `columns` have their names, and those of their members.
+/// Returns one row per JSON object. Each entry of `columns` is a column's name and the JSON member that holds its
+/// value.
 fn listing<'a>(items: impl Iterator<Item = &'a Json>, columns: &[(&str, &str)]) -> Listing {
     Listing {
         columns: columns.iter().map(|(name, _)| (*name).to_owned()).collect(),
@@ -112,7 +118,7 @@ impl Connection {
         }))
     }
 
-    /// Returns the command tag.
+    /// Runs CREATE CONNECTOR or DROP CONNECTOR, and returns the command tag.
     pub(super) async fn change_connector(&mut self, command: &ConnectorCommand) -> Result<String> {
         let tag = command.tag().expect("the other statements have rows");
         if self.session.is_read_only {

@@ -1,9 +1,9 @@
-//! The formats of `COPY … TO STDOUT`. Pure.
+//! The formats of `COPY … TO STDOUT`. This module does no I/O.
 
 use super::standard_command::{Words, syntax_error};
 use super::{Failure, INVALID_PARAMETER, NOT_SUPPORTED, Result};
 
-/// A signature, no flags, and no extension.
+/// The start of a binary COPY: the signature, an empty flags field, and an empty header extension.
 pub(super) const BINARY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
 pub(super) const BINARY_TRAILER: &[u8] = &[0xff; 2];
 
@@ -19,7 +19,10 @@ pub(super) struct CopyFormat {
 impl CopyFormat {
     /// Reads the options, with or without parentheses.
     pub(super) fn parse(words: &mut Words<'_>) -> Result<Self> {
-        let (mut format, mut has_header, mut delimiter, mut null) = ("text".to_owned(), false, None, None);
+        let mut format = "text".to_owned();
+        let mut has_header = false;
+        let mut delimiter = None;
+        let mut null = None;
         while let Some(option) = words.next() {
             words.take("as");
             match &*option {
@@ -41,8 +44,9 @@ impl CopyFormat {
                 }
             }
         }
+
         let invalid = |message| Err(Failure::new(INVALID_PARAMETER, message));
-        let defaults = match &*format {
+        let (default_delimiter, default_null) = match &*format {
             "binary" if has_header || delimiter.is_some() || null.is_some() => {
                 return invalid("a binary COPY has no options");
             }
@@ -50,11 +54,11 @@ impl CopyFormat {
             "csv" => (",", ""),
             _ => return invalid("the COPY format must be text, csv or binary"),
         };
-        let delimiter = match *delimiter.as_deref().unwrap_or(defaults.0).as_bytes() {
+        let delimiter = match *delimiter.as_deref().unwrap_or(default_delimiter).as_bytes() {
             [byte] if !byte.is_ascii_alphanumeric() && !b"\r\n\\\".".contains(&byte) => byte,
             _ => return invalid("the COPY delimiter must be one ASCII symbol"),
         };
-        let null = null.unwrap_or_else(|| defaults.1.to_owned());
+        let null = null.unwrap_or_else(|| default_null.to_owned());
         Ok(Self { is_binary: format == "binary", is_csv: format == "csv", has_header, delimiter, null })
     }
 
@@ -65,6 +69,7 @@ impl CopyFormat {
         let is_special = |byte: &u8| *byte == self.delimiter || b"\"\r\n".contains(byte);
         let needs_quotes =
             self.is_csv && (text == self.null.as_bytes() || text == b"\\." || text.iter().any(is_special));
+
         out.extend(needs_quotes.then_some(b'"'));
         for byte in text.iter().copied() {
             match (byte, self.is_csv) {

@@ -17,20 +17,23 @@ pub(super) enum Savepoint {
 
 #[derive(Default)]
 pub(super) struct Transaction {
-    /// Each with the number of definitions before it.
+    /// The name of each savepoint, and the number of definitions that were pending when it was set.
     savepoints: Vec<(String, usize)>,
-    /// Whether a statement has failed, so that it cannot commit.
+    /// Whether a statement has failed, so that the transaction cannot commit.
     has_failed: bool,
-    /// Whether another definition follows in the same message. Without BEGIN, they are one transaction.
+    /// Whether another definition follows in the same message. Without BEGIN, consecutive definitions are one
+    /// transaction.
     pub(super) is_continued: bool,
 }
 
 impl Connection {
+    /// Adds a definition or a table write to the transaction, and commits at once if no transaction stays open.
     /// Returns the command tag.
     pub(super) async fn define(&mut self, sql: &str, parameters: &[(u32, Option<String>)]) -> Result<String> {
         if self.transaction.has_failed {
             return Err(Failure::new("25P02", "current transaction is aborted: end it with ROLLBACK"));
         }
+
         let user = self.settings.role().unwrap_or(&self.user);
         let request =
             StandardRequest { parameters, user, settings: self.settings.all(), ..StandardRequest::new(sql) };
@@ -39,13 +42,15 @@ impl Connection {
             self.outgoing
                 .push(Backend::NoticeResponse(NoticeResponse::new(fields("NOTICE", "00000", &notice))))?;
         }
+
         if !self.is_in_transaction && !self.transaction.is_continued {
             self.end_definitions("COMMIT").await?;
         }
         Ok(tag)
     }
 
-    /// Takes the tag of COMMIT or ROLLBACK, and returns that of what it has done.
+    /// Commits or discards the pending definitions, as `tag` (COMMIT or ROLLBACK) asks. Returns the tag of what was
+    /// done: the COMMIT of a failed transaction with definitions rolls back.
     pub(super) async fn end_definitions(&mut self, tag: &'static str) -> Result<&'static str> {
         let has_failed = std::mem::take(&mut self.transaction).has_failed;
         if tag == "ROLLBACK" || has_failed && !self.session.definitions.is_empty() {
@@ -58,6 +63,8 @@ impl Connection {
         Ok(tag)
     }
 
+    /// Records that a statement has failed. An open transaction can no longer commit, and outside one the pending
+    /// definitions are discarded.
     pub(super) fn fail_definitions(&mut self) {
         self.transaction.is_continued = false;
         self.transaction.has_failed = self.is_in_transaction;
@@ -66,12 +73,14 @@ impl Connection {
         }
     }
 
-    /// Returns the command tag. Without definitions, an unknown name is no error.
+    /// Runs a savepoint command, and returns its command tag. An unknown savepoint is an error only if definitions are
+    /// pending.
     pub(super) fn savepoint(&mut self, command: &Savepoint) -> Result<&'static str> {
         let savepoints = &mut self.transaction.savepoints;
         let definitions = &mut self.session.definitions;
         let (Savepoint::Set(name) | Savepoint::Release(name) | Savepoint::RollBack(name)) = command;
         let name = &name[..name.floor_char_boundary(63)];
+
         match (command, savepoints.iter().rposition(|(known, _)| known == name)) {
             (Savepoint::Set(_), _) => {
                 if savepoints.len() == SAVEPOINTS_MAX {
@@ -90,6 +99,7 @@ impl Connection {
             (_, None) if definitions.is_empty() => {}
             (_, None) => return Err(Failure::new("3B001", format!("savepoint \"{name}\" does not exist"))),
         }
+
         Ok(match command {
             Savepoint::Set(_) => "SAVEPOINT",
             Savepoint::Release(_) => "RELEASE",

@@ -26,7 +26,7 @@ const NULL: &str = "\0";
 const FIRST_OID: i64 = 16_384;
 
 impl Listing {
-    /// `columns` are separated by commas.
+    /// Creates a listing. `columns` has the column names, separated by commas.
     pub(super) fn new<R: IntoIterator<Item = impl Into<String>>>(
         columns: &str,
         rows: impl IntoIterator<Item = R>,
@@ -61,13 +61,13 @@ fn normalized(sql: &str) -> String {
 }
 
 struct Request<'a> {
-    /// As [`normalized`] returns it.
+    /// The query, as [`normalized`] returns it.
     sql: String,
     parameters: &'a [Expression],
 }
 
 impl Request<'_> {
-    /// The string or parameter that follows `before`.
+    /// Returns the string literal or string parameter that follows the text `before` in the query.
     fn operand(&self, before: &str) -> Option<String> {
         let rest = self.sql.split_once(before)?.1.trim_start_matches(' ');
         if let Some(number) = rest.strip_prefix('$') {
@@ -87,7 +87,7 @@ impl Request<'_> {
     fn selects(&self, column: &str, name: &str) -> bool {
         let by_regex = self
             .operand(&format!("{column} OPERATOR(pg_catalog.~)"))
-            // psql writes a name pattern so. The JDBC driver uses the operator to find system tables.
+            // psql starts a name pattern with `^(`. The JDBC driver uses the same operator to find system tables.
             .filter(|pattern| pattern.starts_with("^("))
             .map(|pattern| Regex::new(&format!("(?i){pattern}")).is_ok_and(|regex| regex.is_match(name)));
         let by_like = self
@@ -104,7 +104,7 @@ fn type_name(column: &Column) -> String {
     }
 }
 
-/// `sources` are those that the user may see.
+/// Answers a catalog query. `sources` are the streams and tables that the user may see.
 pub(super) fn respond(sql: &str, parameters: &[Expression], sources: &[Arc<Source>]) -> Result<Listing> {
     let request = Request { sql: normalized(sql), parameters };
     let has = |text: &str| request.sql.contains(text);
@@ -116,6 +116,7 @@ pub(super) fn respond(sql: &str, parameters: &[Expression], sources: &[Arc<Sourc
         sources.iter().find(|source| request.operand(&format!("{column} =")) == Some(oid(source)))
     };
     let nothing = |columns: &str| Listing::new(columns, [[""; 0]; 0]);
+
     Ok(match () {
         // psql: \dt and \d.
         () if has(r#"n.nspname as "Schema", c.relname as "Name""#) => {
@@ -164,53 +165,9 @@ pub(super) fn respond(sql: &str, parameters: &[Expression], sources: &[Arc<Sourc
                 }),
             )
         }
-        () if has("a.atttypid") && has("a.attnotnull") && has("typbasetype") => {
-            let columns = named.flat_map(|source| {
-                (1..).zip(&source.schema.0).map(move |(number, column)| (source, number, column))
-            });
-            let row = |(source, number, column): (&Arc<Source>, i32, &Column)| {
-                let own = type_of(&column.kind);
-                let (oid, modifier, size, number) =
-                    (own.oid.to_string(), own.modifier.to_string(), own.size.to_string(), number.to_string());
-                [
-                    "ottla",
-                    "public",
-                    &source.name,
-                    &column.name,
-                    &oid,
-                    "f",
-                    &modifier,
-                    &size,
-                    "-1",
-                    &number,
-                    NULL,
-                    NULL,
-                    NULL,
-                    NULL,
-                    "0",
-                    "b",
-                ]
-                .map(str::to_owned)
-            };
-            Listing::new(
-                "current_database,nspname,relname,attname,atttypid,attnotnull,atttypmod,attlen,typtypmod,attnum,attidentity,attgenerated,adsrc,description,typbasetype,typtype",
-                columns.filter(|(.., column)| request.selects("attname", &column.name)).map(row),
-            )
-        }
+        () if has("a.atttypid") && has("a.attnotnull") && has("typbasetype") => jdbc_columns(&request, named),
         () if has("KEY_SEQ") && (has("indisprimary") || has("con.contype = 'p'")) => {
-            let table = sources.iter().filter(|source| {
-                source.kind == Kind::Table
-                    && request.operand("ct.relname =").is_some_and(|name| name == source.name)
-            });
-            let keys = table.flat_map(|source| {
-                (1..)
-                    .zip(source.schema.0.iter().filter(|column| column.role == Role::Key))
-                    .map(move |key| (source, key))
-            });
-            let rows = keys.map(|(source, (number, column)): (_, (i32, _))| {
-                ["ottla", "public", &source.name, &column.name, &number.to_string(), NULL].map(str::to_owned)
-            });
-            Listing::new("TABLE_CAT,TABLE_SCHEM,TABLE_NAME,COLUMN_NAME,KEY_SEQ,PK_NAME", rows)
+            jdbc_primary_keys(&request, sources)
         }
         () if has("TABLE_SCHEM") && has("TABLE_CATALOG") => {
             Listing::new("TABLE_SCHEM,TABLE_CATALOG", [["public", "ottla"]])
@@ -222,4 +179,62 @@ pub(super) fn respond(sql: &str, parameters: &[Expression], sources: &[Arc<Sourc
             ));
         }
     })
+}
+
+/// Answers the query behind JDBC's `getColumns`, for the sources that match its table pattern.
+fn jdbc_columns<'a>(request: &Request<'_>, sources: impl Iterator<Item = &'a Arc<Source>>) -> Listing {
+    let mut rows = Vec::new();
+    for source in sources {
+        for (number, column) in (1_i32..).zip(&source.schema.0) {
+            if !request.selects("attname", &column.name) {
+                continue;
+            }
+
+            let pg_type = type_of(&column.kind);
+            let oid = pg_type.oid.to_string();
+            let modifier = pg_type.modifier.to_string();
+            let size = pg_type.size.to_string();
+            let number = number.to_string();
+            let row: [&str; 16] = [
+                "ottla",
+                "public",
+                &source.name,
+                &column.name,
+                &oid,
+                "f",
+                &modifier,
+                &size,
+                "-1",
+                &number,
+                NULL,
+                NULL,
+                NULL,
+                NULL,
+                "0",
+                "b",
+            ];
+            rows.push(row.map(str::to_owned));
+        }
+    }
+
+    Listing::new(
+        "current_database,nspname,relname,attname,atttypid,attnotnull,atttypmod,attlen,typtypmod,attnum,attidentity,attgenerated,adsrc,description,typbasetype,typtype",
+        rows,
+    )
+}
+
+/// Answers the query behind JDBC's `getPrimaryKeys`. Only tables have a primary key.
+fn jdbc_primary_keys(request: &Request<'_>, sources: &[Arc<Source>]) -> Listing {
+    let table = sources.iter().filter(|source| {
+        source.kind == Kind::Table && request.operand("ct.relname =").is_some_and(|name| name == source.name)
+    });
+    let keys = table.flat_map(|source| {
+        (1..)
+            .zip(source.schema.0.iter().filter(|column| column.role == Role::Key))
+            .map(move |key| (source, key))
+    });
+    let rows = keys.map(|(source, (number, column)): (_, (i32, _))| {
+        ["ottla", "public", &source.name, &column.name, &number.to_string(), NULL].map(str::to_owned)
+    });
+    Listing::new("TABLE_CAT,TABLE_SCHEM,TABLE_NAME,COLUMN_NAME,KEY_SEQ,PK_NAME", rows)
 }

@@ -31,7 +31,7 @@ const COLUMNS_MAX: usize = 1664;
 pub(super) struct Prepared {
     sql: String,
     parameter_types: Vec<u32>,
-    /// The column types that the client was told, and will decode rows with.
+    /// The column types that Describe has reported. The client decodes rows with these types, so they must not change.
     described: Option<Vec<u32>>,
 }
 
@@ -40,13 +40,14 @@ pub(super) struct Portal {
     parameters: Vec<Expression>,
     /// For standard SQL, the type and the text of each parameter.
     arguments: Vec<(u32, Option<String>)>,
-    /// The bytes of its parameters.
-    bound: usize,
+    /// The size of the bound parameters, in bytes.
+    parameter_bytes: usize,
     command: Command,
+    /// The format codes of the result columns: 0 for text and 1 for binary.
     formats: Vec<i16>,
     described: Option<Vec<u32>>,
     running: Option<Running>,
-    /// Whether it is a cursor that outlives its transaction.
+    /// Whether the portal is a cursor WITH HOLD, which outlives its transaction.
     is_held: bool,
 }
 
@@ -63,6 +64,7 @@ impl Prepared {
                 format!("bind message supplies {given} parameters, but prepared statement requires {needed}"),
             ));
         }
+
         let (mut parameters, mut arguments) = (Vec::new(), Vec::new());
         for (index, (oid, bytes)) in self.parameter_types.iter().zip(&bind.parameters).enumerate() {
             let (bytes, is_binary) = (bytes.as_deref(), is_binary(&bind.parameter_format_codes, index));
@@ -77,11 +79,12 @@ impl Prepared {
                 parameters.push(values::decode(*oid, bytes, is_binary).ok_or_else(invalid)?);
             }
         }
+
         let command = parse(&self.sql, parameters.clone(), dialect)?;
         Ok(Portal {
             parameters,
             arguments,
-            bound: bind.parameters.iter().flatten().map(|value| value.len()).sum(),
+            parameter_bytes: bind.parameters.iter().flatten().map(|value| value.len()).sum(),
             formats: bind.result_column_format_codes.clone(),
             described: self.described.clone(),
             ..Portal::new(&self.sql, command)
@@ -100,7 +103,7 @@ impl Portal {
             sql: sql.to_owned(),
             parameters: Vec::new(),
             arguments: Vec::new(),
-            bound: 0,
+            parameter_bytes: 0,
             formats: Vec::new(),
             described: None,
             running: None,
@@ -109,7 +112,10 @@ impl Portal {
     }
 
     pub(super) fn size(&self) -> usize {
-        self.sql.len() + self.bound + size_of_val(&self.parameters[..]) + size_of_val(&self.arguments[..])
+        self.sql.len()
+            + self.parameter_bytes
+            + size_of_val(&self.parameters[..])
+            + size_of_val(&self.arguments[..])
     }
 
     pub(super) fn simple(sql: &str, dialect: Dialect) -> Result<Self> {
@@ -117,7 +123,8 @@ impl Portal {
     }
 }
 
-/// A null of each type, where 0 is an unknown one.
+/// Returns a null argument for each parameter type, to plan a statement without running it. An unspecified type
+/// becomes 0.
 fn nulls(types: &[u32]) -> Vec<(u32, Option<String>)> {
     types.iter().map(|oid| (if is_unspecified(*oid) { 0 } else { *oid }, None)).collect()
 }
@@ -126,7 +133,7 @@ fn no_cursor(name: &str) -> Failure {
     Failure::new("34000", format!("cursor \"{name}\" does not exist"))
 }
 
-/// A null of the parameter's type, or a placeholder while that is unknown.
+/// Returns a null of the parameter's type, or a placeholder while the type is unknown.
 fn placeholder((index, kind): (usize, &Option<SqlType>)) -> Expression {
     kind.clone()
         .map_or(Expression::Parameter(index), |kind| Expression::Cast(Box::new(Expression::Null), kind))
@@ -189,6 +196,7 @@ impl Connection {
         if self.dialect == Dialect::Standard {
             return self.prepare_standard(sql, types).await;
         }
+
         let (count, row_counts) = command::parameters(&sql);
         types.resize(types.len().max(count), 0);
         if let Some(index) = types.iter().position(|oid| !is_unspecified(*oid) && kind_of(*oid).is_none()) {
@@ -197,19 +205,26 @@ impl Connection {
                 format!("the type of parameter ${} (oid {}) is not supported", index + 1, types[index]),
             ));
         }
+
         let mut kinds: Vec<Option<SqlType>> = types.iter().map(|oid| kind_of(*oid)).collect();
-        row_counts.into_iter().for_each(|index| _ = kinds[index].get_or_insert(SqlType::Bigint));
+        for index in row_counts {
+            kinds[index].get_or_insert(SqlType::Bigint);
+        }
         let command = command::parse(&sql, kinds.iter().enumerate().map(placeholder).collect())?;
-        if let (Command::Query(query) | Command::Explain(query), true) = (&command, kinds.contains(&None)) {
+        if let Command::Query(query) | Command::Explain(query) = &command
+            && kinds.contains(&None)
+        {
             self.refresh_session().await?;
             let engine = self.server.engine_for(query, &self.session).await?;
-            // If it cannot be planned like this, the parameters are text, and any error comes with the query.
+            // If the query cannot be planned with placeholders, the untyped parameters are text. Any error is reported
+            // when the query runs.
             if let Ok((plan, _)) =
                 crate::ksql::pull_plan::bind(query, &engine.catalog, &engine.properties, &|_| false)
             {
                 plan.infer_parameters(&mut kinds);
             }
         }
+
         for (oid, kind) in types.iter_mut().zip(kinds).filter(|(oid, _)| is_unspecified(**oid)) {
             *oid = kind.map_or(values::TEXT, |kind| type_of(&kind).oid);
         }
@@ -223,6 +238,7 @@ impl Connection {
         let command = parse(&sql, kinds.iter().enumerate().map(placeholder).collect(), self.dialect)?;
         self.sql.clone_from(&sql);
         self.refresh_session().await?;
+
         let shape = match &command {
             Command::Standard(query, Destination::Client) => {
                 let nulls = nulls(&types);
@@ -232,11 +248,9 @@ impl Connection {
             Command::Fetch { cursor, is_move: false, .. } => Some(self.cursor_shape(cursor)?),
             Command::Query(query) if query.emit.is_none() => {
                 let engine = self.server.engine_for(query, &self.session).await?;
-                Some(
-                    crate::ksql::pull_plan::bind(query, &engine.catalog, &engine.properties, &|_| false)?
-                        .1
-                        .into(),
-                )
+                let (_, schema) =
+                    crate::ksql::pull_plan::bind(query, &engine.catalog, &engine.properties, &|_| false)?;
+                Some(schema.into())
             }
             Command::Query(query) => Some(self.server.explain(query, &self.session).await?.schema.into()),
             Command::Explain(_) => Some(text_schema(&[EXPLAIN_COLUMN.to_owned()]).into()),
@@ -244,6 +258,7 @@ impl Connection {
                 self.listing(other, &sql, &[]).await?.map(|listing| text_schema(&listing.columns).into())
             }
         };
+
         self.outgoing.push(Backend::ParameterDescription(ParameterDescription::new(types)))?;
         self.statement(name)?.described = shape.as_ref().map(|shape| shape.type_ids.clone());
         self.outgoing.push(shape.map_or(Backend::NoData(NoData::new()), |shape| shape.description(&[])))
@@ -284,6 +299,7 @@ impl Connection {
         }
         self.sql.clone_from(&portal.sql);
         self.refresh_session().await?;
+
         let results = match &portal.command {
             Command::Standard(query, _) => {
                 if self.is_in_transaction && self.settings.is_repeatable() {
@@ -307,6 +323,7 @@ impl Connection {
                 Results::new(&self.server, text_schema(&columns), receiver, Default::default())
             }
         };
+
         if results.schema.0.len() > COLUMNS_MAX {
             return Err(Failure::new(
                 "54011",
@@ -320,6 +337,8 @@ impl Connection {
         Ok(())
     }
 
+    /// Starts a portal and describes its rows. For a portal without rows, the extended protocol expects NoData
+    /// (`sends_no_data`), and a simple query expects nothing.
     pub(super) async fn describe_portal(&mut self, portal: &mut Portal, sends_no_data: bool) -> Result<()> {
         self.start(portal).await?;
         let shape = match &portal.command {
@@ -334,10 +353,13 @@ impl Connection {
         }
     }
 
+    /// Runs a portal, and sends at most `max_rows` rows. A portal that reaches this limit is suspended.
     pub(super) async fn execute(&mut self, portal: &mut Portal, max_rows: Option<usize>) -> Result<()> {
         let is_resumed = portal.running.is_some();
         self.start(portal).await?;
-        let (limit, rows) = (max_rows.unwrap_or(usize::MAX), Output::Rows(&portal.formats));
+
+        let limit = max_rows.unwrap_or(usize::MAX);
+        let rows = Output::Rows(&portal.formats);
         let tag = match (&mut portal.command, &mut portal.running) {
             (Command::Standard(_, Destination::Cursor { name, is_held }), running) => {
                 self.declare(
@@ -366,7 +388,8 @@ impl Connection {
             (Command::Connector(command), None) => Some(self.change_connector(command).await?),
             (Command::End(tag), None) => {
                 self.swap_lasting();
-                (self.is_in_transaction, self.lasting) = (false, None);
+                self.is_in_transaction = false;
+                self.lasting = None;
                 self.end_portals();
                 self.settings.reset_modes();
                 self.session.snapshot = None;
@@ -374,6 +397,7 @@ impl Connection {
             }
             (command, None) => return self.change_session(command),
         };
+
         self.outgoing.push(match tag {
             Some(tag) => Backend::CommandComplete(CommandComplete::new(tag)),
             None => Backend::PortalSuspended(PortalSuspended::new()),
@@ -395,7 +419,8 @@ impl Connection {
         running.map(|running| Shape::of(&running.results)).ok_or_else(|| no_cursor(name))
     }
 
-    /// An error or a cancellation closes the cursor.
+    /// Sends up to `count` rows of a cursor, and returns how many were sent. The cursor is out of the map meanwhile,
+    /// so an error or a cancellation closes it.
     async fn fetch(
         &mut self,
         name: &str,
@@ -468,7 +493,8 @@ impl Connection {
         Ok(warning)
     }
 
-    /// Exchanges the current settings for those that outlast the transaction. Returns false if they are the same.
+    /// Exchanges the current settings with those that outlast the transaction. Returns false, and does nothing, if SET
+    /// LOCAL has not been used.
     fn swap_lasting(&mut self) -> bool {
         let Some((settings, properties)) = &mut self.lasting else { return false };
         std::mem::swap(settings, &mut self.settings);
@@ -476,6 +502,7 @@ impl Connection {
         true
     }
 
+    /// Runs a command that only changes the session, and reports its completion.
     fn change_session(&mut self, command: &Command) -> Result<()> {
         let tag = match command {
             Command::Close(Some(name)) => {
@@ -487,6 +514,7 @@ impl Connection {
             }
             Command::Set(..) | Command::Session(_) | Command::SetModes { .. } => {
                 let warning = self.set(command)?;
+                // A plain SET outlasts the transaction, so it also applies to the settings that SET LOCAL has saved.
                 if self.swap_lasting() {
                     let outcome = self.set(command);
                     self.swap_lasting();
@@ -499,7 +527,7 @@ impl Connection {
                 self.lasting.get_or_insert_with(|| (self.settings.clone(), self.session.properties.clone()));
                 self.set(command).and_then(|warning| self.warn(warning)).map(|()| "SET")?
             }
-            // On the released port, it has always had an effect.
+            // In ksqlDB's dialect, SET LOCAL outside a transaction acts like SET.
             Command::Local(command) if self.dialect == Dialect::Ksql => return self.change_session(command),
             Command::Local(_) => self
                 .warn(Some("SET LOCAL can only be used in transaction blocks".to_owned()))
@@ -523,6 +551,7 @@ impl Connection {
             }
             _ => return self.outgoing.push(Backend::EmptyQueryResponse(EmptyQueryResponse::new())),
         };
+
         self.outgoing.push(Backend::CommandComplete(CommandComplete::new(tag.to_owned())))
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct Running {
 /// How rows are sent.
 #[derive(Clone, Copy)]
 pub(super) enum Output<'a> {
-    /// In these formats.
+    /// As data rows, with these format codes for the columns.
     Rows(&'a [i16]),
     Copy(&'a CopyFormat),
     Discard,
@@ -36,7 +36,7 @@ pub(super) enum Output<'a> {
 #[derive(Clone, Copy)]
 pub(super) enum Wait {
     ForAll,
-    /// For the first, and then only for those that follow at once.
+    /// Waits for the first row, and then only for rows that follow at once.
     ForFirst,
     Until(Instant),
 }
@@ -44,7 +44,7 @@ pub(super) enum Wait {
 impl Wait {
     /// The rows of one commit follow each other sooner than this.
     const PAUSE: Duration = Duration::from_millis(20);
-    /// Rows that never pause end a FETCH so long after its wait is over.
+    /// How long after the end of its wait a FETCH stops, if rows keep arriving without a pause.
     const OVERTIME: Duration = Duration::from_secs(1);
 
     /// Returns `None` at the end of the rows or of the wait.
@@ -53,19 +53,20 @@ impl Wait {
         results: &mut Results,
         first_row_at: Option<Instant>,
     ) -> Option<crate::Result<Found>> {
-        let (waited_at, deadline) = match (self, first_row_at) {
+        let (wait_ends_at, deadline) = match (self, first_row_at) {
             (Self::ForAll, _) | (Self::ForFirst, None) => return results.rows.recv().await,
             (Self::ForFirst, Some(first_row_at)) => (first_row_at, Instant::now() + Self::PAUSE),
             (Self::Until(deadline), _) => (deadline, deadline),
         };
-        if waited_at.elapsed() > Self::OVERTIME {
+        if wait_ends_at.elapsed() > Self::OVERTIME {
             return None;
         }
         tokio::time::timeout_at(deadline, results.rows.recv()).await.ok()?
     }
 }
 
-/// No format means text, and one format applies to all.
+/// Whether the column or parameter at `index` is in binary format. An empty list of format codes means text, and a
+/// single code applies to all.
 pub(super) fn is_binary(formats: &[i16], index: usize) -> bool {
     formats.get(if formats.len() == 1 { 0 } else { index }) == Some(&1)
 }
@@ -92,9 +93,9 @@ impl Shape {
 
     pub(super) fn description(self, formats: &[i16]) -> Backend {
         let field = |(index, (column, oid)): (usize, (&Column, u32))| {
-            let (own, name) = (type_of(&column.kind), column.name.replace('\0', ""));
-            let size = standard_values::size(oid).unwrap_or(own.size);
-            FieldDescription::new(name, 0, 0, oid, size, own.modifier, is_binary(formats, index).into())
+            let (pg_type, name) = (type_of(&column.kind), column.name.replace('\0', ""));
+            let size = standard_values::size(oid).unwrap_or(pg_type.size);
+            FieldDescription::new(name, 0, 0, oid, size, pg_type.modifier, is_binary(formats, index).into())
         };
         Backend::RowDescription(RowDescription::new(
             self.schema.0.iter().zip(self.type_ids).enumerate().map(field).collect(),
@@ -133,7 +134,8 @@ fn copy_data(data: &[u8]) -> Backend {
 }
 
 impl Connection {
-    /// Sends up to `limit` rows while the caller keeps its permissions. Returns their number, which is smaller at the end.
+    /// Sends up to `limit` rows while the caller keeps its permissions. Returns the number of rows, which is below
+    /// `limit` if the rows or the wait have ended.
     pub(super) async fn send(
         &mut self,
         running: &mut Running,
@@ -154,7 +156,8 @@ impl Connection {
         }
     }
 
-    /// Returns what precedes the first row in its message. Clients expect the binary header there.
+    /// Starts a COPY. Returns the bytes that must precede the first row in the same message, because clients expect
+    /// the binary header there.
     fn start_copy(&mut self, results: &Results, format: &CopyFormat) -> Result<Vec<u8>> {
         let columns = &results.schema.0;
         let formats = vec![format.is_binary.into(); columns.len()];
@@ -164,8 +167,8 @@ impl Connection {
             formats,
         )))?;
         if format.has_header {
-            let (names, mut line) =
-                (Vec::from_iter(columns.iter().map(|column| Value::text(&column.name))), Vec::new());
+            let names = Vec::from_iter(columns.iter().map(|column| Value::text(&column.name)));
+            let mut line = Vec::new();
             put_line(&mut line, results, &names, format);
             self.outgoing.push(copy_data(&line))?;
         }
@@ -182,18 +185,22 @@ impl Connection {
         if results.is_endless {
             self.warn(results.warning())?;
         }
+
         let mut data =
             if let Output::Copy(format) = output { self.start_copy(results, format)? } else { Vec::new() };
         let mut count = 0;
         let mut first_row_at = None;
         while count < limit {
+            // Flush before waiting for a row too, so that the client sees the rows so far.
             if self.outgoing.buffer.len() > 64 << 10 || results.rows.is_empty() && !results.rows.is_closed() {
                 self.outgoing.flush().await?;
             }
+
             let Some(found) = wait.next_row(results, first_row_at).await else { break };
             let row = found.map_err(|error| results.rejection(error))?.values;
             first_row_at.get_or_insert_with(Instant::now);
             count += 1;
+
             self.outgoing.push(match output {
                 Output::Discard => continue,
                 Output::Rows(formats) => {
@@ -212,6 +219,7 @@ impl Connection {
             })?;
             data.clear();
         }
+
         if let Output::Copy(format) = output {
             if format.is_binary {
                 self.outgoing.push(copy_data(&[&data, BINARY_TRAILER].concat()))?;

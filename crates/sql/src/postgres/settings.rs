@@ -1,4 +1,4 @@
-//! The parameters of a PostgreSQL session. Pure.
+//! The parameters of a PostgreSQL session. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Failure, INVALID_PARAMETER, Result, SERVER_VERSION};
 use crate::standard::TimeZone;
 
-/// Those that cannot change, and that clients are told at the start.
+/// The parameters that cannot change, and that are reported to a client when it connects.
 pub(super) const FIXED: [(&str, &str); 7] = [
     ("server_version", SERVER_VERSION),
     ("server_encoding", "UTF8"),
@@ -17,7 +17,7 @@ pub(super) const FIXED: [(&str, &str); 7] = [
     ("standard_conforming_strings", "on"),
 ];
 
-/// Other values that hold, whatever a client sets.
+/// Further parameters with a constant value, which are not reported when a client connects.
 const IMPLIED: [(&str, &str); 8] = [
     ("jit", "off"),
     ("default_transaction_isolation", "read committed"),
@@ -39,6 +39,7 @@ const DEFAULTS: [(&str, &str); 2] = [("statement_timeout", "0"), ("application_n
 
 #[derive(Clone, Default)]
 pub(crate) struct Settings {
+    /// The values that the client has set, by name.
     given: BTreeMap<String, String>,
     pub(super) statement_timeout: Option<Duration>,
     pub(super) time_zone: TimeZone,
@@ -61,7 +62,7 @@ pub(super) fn is_role(name: &str) -> bool {
 
 /// The settings in the startup parameter `options`: `-c name=value` or `--name=value`.
 pub(super) fn options(text: &str) -> Vec<(String, String)> {
-    // A startup parameter has no NUL, so that can stand for an escaped space.
+    // A startup parameter contains no NUL, so NUL can stand for an escaped space.
     let text = text.replace("\\ ", "\0");
     let words = text
         .split_whitespace()
@@ -94,7 +95,7 @@ impl Settings {
         self.given.remove(READ_ONLY);
     }
 
-    /// Whether it is in standard SQL. The port of ksqlDB's dialect never writes.
+    /// Whether the session uses standard SQL. The port of ksqlDB's dialect never writes.
     fn can_write(&self) -> bool {
         self.default_time_zone.is_some()
     }
@@ -120,7 +121,8 @@ impl Settings {
         self.given.get("role").map(String::as_str)
     }
 
-    /// An unknown name is only a warning, because drivers send that of their machine unasked.
+    /// Sets or resets the time zone. An unknown name only returns a warning, because drivers send their machine's zone
+    /// unasked.
     fn set_time_zone(&mut self, name: Option<&str>) -> Option<String> {
         let Some(name) = name.filter(|name| !["default", "local"].contains(&&*name.to_lowercase())) else {
             self.time_zone = self.default_time_zone.clone().unwrap_or_default();
@@ -140,20 +142,24 @@ impl Settings {
         None
     }
 
-    /// Returns a warning if the setting has no effect.
+    /// Sets a parameter, or resets it if there is no value. The name `all` resets every parameter. Returns a warning
+    /// if the setting has no effect.
     pub(super) fn set(&mut self, name: &str, value: Option<String>) -> Result<Option<String>> {
         if name.eq_ignore_ascii_case(TIME_ZONE) {
             return Ok(self.set_time_zone(value.as_deref()));
         }
+
         let Some(value) = value.filter(|value| !value.eq_ignore_ascii_case("default")) else {
             if name == "all" {
                 self.set_time_zone(None);
             }
             self.given.retain(|known, _| name != "all" && known != name);
-            self.statement_timeout =
-                self.statement_timeout.filter(|_| self.given.contains_key("statement_timeout"));
+            if !self.given.contains_key("statement_timeout") {
+                self.statement_timeout = None;
+            }
             return Ok(None);
         };
+
         match name {
             "statement_timeout" => {
                 self.statement_timeout = Some(duration(name, &value)?).filter(|timeout| !timeout.is_zero())
@@ -164,16 +170,16 @@ impl Settings {
                 self.given.insert(name.to_owned(), if may_write { "off" } else { "on" }.to_owned());
                 return Ok(None);
             }
-            // The connection has checked it.
+            // `Connection::set_role` has checked the role.
             "role" => {}
-            // Doubles always have all their digits.
+            // `extra_float_digits` needs no action, because doubles are always sent with all their digits.
             "application_name" | "extra_float_digits" => {}
 
             _ => {
                 let simple = |text: &str| text.to_lowercase().replace(['-', '\''], "");
                 return Ok(match constant(name) {
-                    Some(own) if simple(own).starts_with(&simple(&value)) => None,
-                    Some(own) => Some(format!("{name} is always {own}.")),
+                    Some(fixed) if simple(fixed).starts_with(&simple(&value)) => None,
+                    Some(fixed) => Some(format!("{name} is always {fixed}.")),
                     None => Some(format!("{name} has no effect.")),
                 });
             }
@@ -204,6 +210,8 @@ impl Settings {
     }
 }
 
+/// Parses a duration as PostgreSQL writes it: a number of milliseconds, or a number with a unit. `name` is the
+/// parameter's, for the error.
 pub(super) fn duration(name: &str, text: &str) -> Result<Duration> {
     let (number, unit) =
         text.split_at(text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len()));

@@ -1,4 +1,5 @@
-//! What a statement in standard SQL asks for: a query, COPY, or a command for a cursor. The others are in [`super::command`]. Pure.
+//! Parses a statement in standard SQL into a command: a query, a definition, COPY, or a command for a cursor. Session
+//! commands are left to [`super::command`]. This module does no I/O.
 
 use super::command::{self, Command};
 use super::connectors::ConnectorCommand;
@@ -22,7 +23,7 @@ pub(super) enum Destination {
     Cursor { name: String, is_held: bool },
 }
 
-/// The rest of a statement.
+/// The part of a statement that has not been parsed yet.
 pub(super) struct Words<'a>(&'a str);
 
 pub(super) fn syntax_error() -> Failure {
@@ -55,6 +56,7 @@ impl<'a> Words<'a> {
         }
     }
 
+    /// Consumes the next token if it is `word`, and returns whether it was.
     pub(super) fn take(&mut self, word: &str) -> bool {
         self.peek().is_some_and(|next| next.eq_ignore_ascii_case(word)) && self.next().is_some()
     }
@@ -63,9 +65,14 @@ impl<'a> Words<'a> {
         words.iter().any(|word| self.take(word))
     }
 
-    /// What is between the next parentheses, if they come next.
+    /// If a parenthesis comes next, consumes the group that it opens and returns the text inside.
     fn parenthesized(&mut self) -> Option<&'a str> {
-        let (text, mut depth) = (self.take("(").then_some(self.0)?, 1);
+        if !self.take("(") {
+            return None;
+        }
+
+        let text = self.0;
+        let mut depth = 1;
         let end = tokens(text).find(|token| {
             depth += i32::from(&text[token.clone()] == "(") - i32::from(&text[token.clone()] == ")");
             depth == 0
@@ -74,6 +81,7 @@ impl<'a> Words<'a> {
         Some(&text[..end.start])
     }
 
+    /// Returns the next token, which must be the last of the statement.
     fn last_name(mut self) -> Result<String> {
         self.next().filter(|_| self.peek().is_none()).ok_or_else(syntax_error)
     }
@@ -110,10 +118,12 @@ impl<'a> Words<'a> {
         if self.take_any(&["backward", "prior", "first", "last", "absolute", "relative", "-", "0"]) {
             return unsupported("A cursor can only move forward.");
         }
+
         let count = self.peek().and_then(|word| word.parse().ok()).inspect(|_| drop(self.next()));
         let count = count.unwrap_or_else(|| if self.take("all") { usize::MAX } else { 1 });
         self.take_any(&["from", "in"]);
         let cursor = self.next().ok_or_else(syntax_error)?;
+
         let mut timeout = None;
         if self.take("with") {
             let mut options = Words(self.parenthesized().ok_or_else(syntax_error)?);
@@ -123,6 +133,7 @@ impl<'a> Words<'a> {
             options.take("=");
             timeout = Some(super::settings::duration("timeout", &options.last_name()?)?);
         }
+
         if self.peek().is_some() {
             return Err(syntax_error());
         }
@@ -144,8 +155,9 @@ pub(super) fn parse(text: &str) -> Result<Command> {
         [only] => &text[only.clone()],
         _ => return Err(Failure::new("42601", "A prepared statement cannot contain several statements.")),
     };
-    let (mut words, query) =
-        (Words(sql), |sql: &str| Ok(Command::Standard(sql.to_owned(), Destination::Client)));
+
+    let mut words = Words(sql);
+    let query = |sql: &str| Ok(Command::Standard(sql.to_owned(), Destination::Client));
     match &*words.next().unwrap_or_default() {
         "select" if words.take("pg_advisory_unlock_all") => command::parse(sql, Vec::new()),
         _ if is_query(sql) || lists_views(sql) || is_subscription(sql) => query(sql),
@@ -173,7 +185,8 @@ pub(super) fn parse(text: &str) -> Result<Command> {
     }
 }
 
-/// Whether it can share a transaction with the definitions before it. The others need those committed.
+/// Whether a statement can share a transaction with the definitions before it. Every other statement needs those
+/// definitions to be committed first.
 pub(super) fn changes_views(sql: &str) -> bool {
     matches!(parse(sql), Ok(Command::Define(_)))
         && !Words(sql).take_any(&["refresh", "flush", "update", "delete"])

@@ -28,7 +28,7 @@ fn element_type(oid: u32) -> Option<u32> {
     ARRAYS.iter().find(|(array, _)| *array == oid).map(|(_, element)| *element)
 }
 
-/// The size of a type that sources lack.
+/// Returns the size in bytes of a fixed-size type that ksqlDB's dialect lacks.
 pub(super) fn size(oid: u32) -> Option<i16> {
     [(INT2, 2), (FLOAT4, 4), (INTERVAL, 16)]
         .into_iter()
@@ -36,6 +36,7 @@ pub(super) fn size(oid: u32) -> Option<i16> {
         .map(|(_, size)| size)
 }
 
+/// Formats microseconds as `HH:MM:SS`, with a fraction only if there is one.
 fn clock(micros: u64) -> String {
     let seconds = micros / 1_000_000;
     let text = format!(
@@ -53,7 +54,7 @@ fn timestamp(micros: i64, separator: char) -> String {
     format!("{}{separator}{}", day.trim_start_matches('+'), clock(micros.rem_euclid(DAY_MICROS) as u64))
 }
 
-/// Months, days and microseconds.
+/// Returns the months, days and microseconds of an interval.
 fn interval_parts(parts: &[Value]) -> [i64; 3] {
     [0, 1, 2].map(|index| parts[index].as_i64().expect("an interval has three integers"))
 }
@@ -70,7 +71,7 @@ fn interval([months, days, micros]: [i64; 3]) -> String {
     parts.join(" ")
 }
 
-/// Makes times and intervals text, for JSON.
+/// Replaces times, timestamps and intervals by their text, also within arrays, for a JSON response.
 pub(crate) fn make_readable(value: &mut Value, oid: u32) {
     *value = match (&mut *value, oid) {
         (Value::Bigint(micros), TIME) => Value::text(clock(micros.unsigned_abs())),
@@ -103,7 +104,7 @@ fn text(value: &Value, kind: &SqlType, oid: u32, zone: &TimeZone) -> String {
     String::from_utf8(out).expect("the text format is UTF-8")
 }
 
-/// Appends the length of what `write` appends, and then that. A null has the length -1.
+/// Appends a 4-byte length, followed by the bytes that `write` appends. A null has the length -1 and no bytes.
 pub(super) fn with_length(out: &mut Vec<u8>, value: &Value, write: impl FnOnce(&mut Vec<u8>)) {
     out.extend((-1_i32).to_be_bytes());
     if !value.is_null() {
@@ -157,13 +158,16 @@ pub(super) fn encode(
                     .bytes(),
                 );
             }
+
+            // The header has the number of dimensions, whether there are nulls, and the element type. The length and
+            // the lower bound follow only if the array has a dimension.
             let dimensions = u32::from(!items.is_empty());
             let header =
                 [dimensions, items.iter().any(Value::is_null).into(), element, items.len() as u32, 1];
             out.extend(header[..3 + 2 * dimensions as usize].iter().flat_map(|word| word.to_be_bytes()));
-            items
-                .iter()
-                .for_each(|item| with_length(out, item, |out| encode(out, item, kind, element, true, zone)));
+            for item in items.iter() {
+                with_length(out, item, |out| encode(out, item, kind, element, true, zone));
+            }
         }
         _ => values::encode(out, value, kind, is_binary),
     }
@@ -183,12 +187,16 @@ pub(super) fn parameter_text(oid: u32, mut bytes: &[u8], is_binary: bool) -> Opt
             format!("{months} months {days} days {micros} microseconds")
         }
         _ if let Some(element) = element_type(oid) => {
+            // The header has the number of dimensions, a flag for nulls and the element type, and then
+            // the length and the lower bound of each dimension.
             let mut word = || bytes.try_get_i32().ok();
             let count = match [word()?, word()?, word()?] {
                 [0, ..] => 0,
-                [1, _, own] if own as u32 == element => [word()?, word()?][0],
+                [1, _, item_type] if item_type as u32 == element => [word()?, word()?][0],
                 _ => return None,
             };
+
+            // A negative length stands for a null.
             let item = |_| match usize::try_from(bytes.try_get_i32().ok()?) {
                 Ok(length) => parameter_text(element, bytes.split_off(..length)?, true).map(Some),
                 Err(_) => Some(None),

@@ -14,8 +14,10 @@ use tokio::net::TcpStream;
 
 use super::{Cancellations, Failure, INVALID_PASSWORD, PROTOCOL_VIOLATION, Result};
 
-/// The largest message before and after the login.
-const MESSAGE_MAX: (usize, usize) = (64 << 10, 4 << 20);
+/// The largest message before the login, in bytes.
+const LOGIN_MESSAGE_MAX: usize = 64 << 10;
+/// The largest message after the login, in bytes.
+const MESSAGE_MAX: usize = 4 << 20;
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 const GSS_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30];
 /// With this user name, the password is a bearer token.
@@ -32,16 +34,16 @@ impl Incoming {
     /// Returns `None` when the client has closed the connection. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Frontend>> {
         loop {
-            let length = self
-                .buffer
-                .get(usize::from(!self.context.awaiting_frontend_startup)..)
-                .and_then(|rest| rest.first_chunk());
+            // Every message but the startup message has a type byte before its length.
+            let length_at = usize::from(!self.context.awaiting_frontend_startup);
+            let length = self.buffer.get(length_at..).and_then(|rest| rest.first_chunk());
             if length.is_some_and(|length| u32::from_be_bytes(*length) as usize > self.limit) {
                 return Err(Failure::new(
                     PROTOCOL_VIOLATION,
                     format!("a message is larger than {} bytes", self.limit),
                 ));
             }
+
             let decoded = Frontend::decode(&mut self.buffer, &self.context);
             if let Some(message) =
                 decoded.map_err(|error| Failure::new(PROTOCOL_VIOLATION, error.to_string()))?
@@ -54,6 +56,7 @@ impl Incoming {
         }
     }
 
+    /// Reads more bytes into the buffer. Returns false if the connection is closed or broken.
     async fn fill(&mut self) -> bool {
         self.buffer.reserve(4096);
         self.reader.read_buf(&mut self.buffer).await.is_ok_and(|count| count > 0)
@@ -108,14 +111,16 @@ pub(super) struct Client {
     pub(super) parameters: BTreeMap<String, String>,
 }
 
-/// Returns `None` if the connection is over.
+/// Negotiates TLS and logs the client in. Returns `None` if the connection has ended, as it does after a cancel
+/// request or a failed login.
 pub(super) async fn log_in(
     mut stream: TcpStream,
     access: &Arc<Access>,
     budget: &LoginBudget,
     cancellations: &Cancellations,
 ) -> Option<Client> {
-    let (mut first, mut uses_tls) = ([0; 8], false);
+    let mut first = [0; 8];
+    let mut uses_tls = false;
     while !uses_tls {
         // Reads no further, so that no byte that was sent in the clear is taken for an encrypted one.
         stream.read_exact(&mut first).await.ok()?;
@@ -125,6 +130,7 @@ pub(super) async fn log_in(
         uses_tls = first == SSL_REQUEST && access.offers_tls();
         stream.write_all(if uses_tls { b"S" } else { b"N" }).await.ok()?;
     }
+
     let (transport, identity) = access.accept(stream, uses_tls.then_some(b"postgresql"), budget).await?;
     let (reader, writer) = transport.split();
     let mut context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
@@ -133,7 +139,7 @@ pub(super) async fn log_in(
         reader,
         buffer: if uses_tls { BytesMut::new() } else { first[..].into() },
         context,
-        limit: MESSAGE_MAX.0,
+        limit: LOGIN_MESSAGE_MAX,
     };
     let mut client = Client {
         incoming,
@@ -141,6 +147,7 @@ pub(super) async fn log_in(
         identity,
         parameters: BTreeMap::new(),
     };
+
     match client.start(uses_tls || access.scheme() == "http", cancellations).await {
         Ok(is_open) => is_open.then_some(client),
         Err(failure) => {
@@ -151,24 +158,27 @@ pub(super) async fn log_in(
 }
 
 impl Client {
-    /// Returns whether queries follow.
+    /// Handles the first message, which is a login or a cancel request. Returns whether queries follow.
     async fn start(&mut self, is_transport_allowed: bool, cancellations: &Cancellations) -> Result<bool> {
         let startup = match self.incoming.next().await? {
             Some(Frontend::Startup(startup)) => startup,
             Some(Frontend::CancelRequest(request)) => {
                 let key = request.secret_key.as_i32().map(|secret| (request.pid, secret));
-                key.and_then(|key| cancellations.lock().get(&key).cloned())
-                    .inspect(|cancel| cancel.notify_waiters());
+                if let Some(cancel) = key.and_then(|key| cancellations.lock().get(&key).cloned()) {
+                    cancel.notify_waiters();
+                }
                 return Ok(false);
             }
             _ => return Ok(false),
         };
+
         if startup.protocol_number_major != 3 {
             return Err(Failure::new(PROTOCOL_VIOLATION, "only version 3 of the protocol is supported"));
         }
         if !is_transport_allowed {
             return Err(Failure::new("28000", "This port needs TLS: use sslmode=require or verify-full."));
         }
+
         let extensions: Vec<String> =
             startup.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
         if startup.protocol_number_minor > 0 || !extensions.is_empty() {
@@ -177,7 +187,10 @@ impl Client {
                 extensions,
             )))?;
         }
-        (self.parameters, self.incoming.context.awaiting_frontend_startup) = (startup.parameters, false);
+        self.parameters = startup.parameters;
+        self.incoming.context.awaiting_frontend_startup = false;
+
+        // A password is requested only if the connection does not identify a caller without one.
         if self.identity.caller().await.is_err() {
             self.outgoing.push(Backend::Authentication(Authentication::CleartextPassword))?;
             self.outgoing.flush().await?;
@@ -194,7 +207,8 @@ impl Client {
             self.identity = self.identity.with_credentials(&credentials);
             self.identity.caller().await?;
         }
-        self.incoming.limit = MESSAGE_MAX.1;
+
+        self.incoming.limit = MESSAGE_MAX;
         self.outgoing.push(Backend::Authentication(Authentication::Ok)).map(|()| true)
     }
 }

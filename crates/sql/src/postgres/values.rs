@@ -77,7 +77,7 @@ pub(super) fn kind_of(oid: u32) -> Option<SqlType> {
         DATE => SqlType::Date,
         TIME => SqlType::Time,
         TIMESTAMP | TIMESTAMPTZ => SqlType::Timestamp,
-        // Also name, bpchar and varchar.
+        // 19, 1042 and 1043 are the oids of name, bpchar and varchar.
         TEXT | JSON | UUID | 19 | 1042 | 1043 => SqlType::String,
         _ => return None,
     })
@@ -128,7 +128,7 @@ fn encode_number(out: &mut Vec<u8>, value: &Value, kind: &SqlType) {
         SqlType::Bigint => out.extend(value.as_i64().unwrap_or(0).to_be_bytes()),
         SqlType::Double => out.extend(value.as_f64().unwrap_or(0.0).to_be_bytes()),
         _ => {
-            // Groups of four digits, aligned at the point.
+            // A binary numeric has groups of four decimal digits, aligned at the decimal point.
             let number = value.as_decimal().unwrap_or_else(|| Decimal::new(0, 0));
             let padding = number.scale.next_multiple_of(4) - number.scale;
             let digits = format!("{}{}", number.unscaled.magnitude(), "0".repeat(padding as usize));
@@ -136,6 +136,8 @@ fn encode_number(out: &mut Vec<u8>, value: &Value, kind: &SqlType) {
                 |digits: &[u8]| digits.iter().fold(0, |group, digit| group * 10 + u16::from(digit - b'0'));
             let groups: Vec<u16> =
                 digits.trim_start_matches('0').as_bytes().rchunks(4).rev().map(group).collect();
+
+            // The weight is the power of 10,000 that the first group stands for.
             let weight =
                 if groups.is_empty() { 0 } else { groups.len() as i32 - 1 - number.scale.div_ceil(4) as i32 };
             let head = [
@@ -156,23 +158,21 @@ fn decode_numeric(bytes: &[u8]) -> Option<Decimal> {
     else {
         return None;
     };
+
     let exponent = 4 * (i32::from(weight as i16) + 1 - i32::from(count)) + i32::from(scale);
     if groups.len() != usize::from(count) || exponent.abs() > 4000 {
         return None;
     }
-    let (digits, power) = (
-        groups.iter().fold(BigInt::ZERO, |digits, group| digits * 10_000 + group),
-        BigInt::from(10).pow(exponent.unsigned_abs()),
-    );
+
+    let digits = groups.iter().fold(BigInt::ZERO, |digits, group| digits * 10_000 + group);
+    let power = BigInt::from(10).pow(exponent.unsigned_abs());
     let unscaled: BigInt = if exponent < 0 { digits / power } else { digits * power };
     Some(Decimal::new(if sign == 0 { unscaled } else { -unscaled }, scale.into()))
 }
 
 pub(super) fn decode_binary(oid: u32, bytes: &[u8]) -> Option<Value> {
-    let (int, long) = (
-        || Some(i32::from_be_bytes(bytes.try_into().ok()?)),
-        || Some(i64::from_be_bytes(bytes.try_into().ok()?)),
-    );
+    let int = || Some(i32::from_be_bytes(bytes.try_into().ok()?));
+    let long = || Some(i64::from_be_bytes(bytes.try_into().ok()?));
     Some(match oid {
         BOOL => Value::Boolean(*bytes.first()? != 0),
         BYTEA => Value::Bytes(bytes.to_vec().into()),
@@ -199,6 +199,7 @@ fn decode_text(oid: u32, kind: &SqlType, text: &str) -> Option<Value> {
             .and_then(|rest| rest.find(['+', '-', 'Z']))
             .map_or(text, |at| text[..from + at].trim_end())
     };
+
     Some(match oid {
         BYTEA => {
             let (pairs, []) = text.strip_prefix("\\x")?.as_bytes().as_chunks::<2>() else { return None };
@@ -227,6 +228,7 @@ pub(super) fn decode(oid: u32, bytes: Option<&[u8]>, is_binary: bool) -> Option<
         Some(bytes) if is_binary => decode_binary(oid, bytes)?,
         Some(bytes) => decode_text(oid, &kind, std::str::from_utf8(bytes).ok()?)?,
     };
+
     Some(match value {
         Value::Null => Expression::Cast(Box::new(Expression::Null), kind),
         Value::Boolean(truth) => Expression::Boolean(truth),
