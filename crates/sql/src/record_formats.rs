@@ -86,7 +86,7 @@ impl Format {
         }
     }
 
-    /// Whether the format can hold a type.
+    /// Refuses a type that the format cannot hold.
     fn check_type(self, kind: &SqlType) -> Result<()> {
         let refused = || {
             let (format, kind) = (self.name(), kind.base());
@@ -114,6 +114,7 @@ impl Format {
     }
 }
 
+/// How [`Nulls`] is stored in the command topic.
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(remote = "Nulls")]
 enum StoredNulls {
@@ -142,10 +143,11 @@ pub(crate) struct Encoding {
     /// Whether an Avro value that is only `bytes` starts with its length. Confluent's serializers omit it, and so do sources
     /// created since format 4 of the command topic.
     pub(crate) has_length_prefix: bool,
-    /// Only a table whose columns were [inferred](crate::ksql::schema_inference::InferredTable) has any.
+    /// The change-event envelopes around the records. Only a table whose columns were
+    /// [inferred](crate::ksql::schema_inference::InferredTable) has any.
     #[serde(default, skip_serializing_if = "Envelopes::is_empty")]
     pub(crate) envelopes: Envelopes,
-    /// Whether it is that of a captured table's keys, which may be JSON or Avro.
+    /// Whether this is the encoding of a captured table's keys, which may be JSON or Avro.
     #[serde(skip)]
     pub(crate) is_captured_key: bool,
 }
@@ -195,7 +197,7 @@ pub(crate) trait Codec: Send + Sync {
         Ok(data.clone())
     }
 
-    /// Whether it writes the very bytes that it has read, so that a schema id header still describes them.
+    /// Whether the codec writes the very bytes that it has read, so that a schema id header still describes them.
     fn is_verbatim(&self) -> bool {
         false
     }
@@ -211,7 +213,7 @@ pub(crate) trait Codec: Send + Sync {
         self.read(bytes).map(|read| *values = read)
     }
 
-    /// Plans how to read the `used` columns of the records that have the writer schema of this one.
+    /// Plans how to read the `used` columns of all records that have the same writer schema as `record`.
     fn layout(&self, _record: &Bytes, _used: &[bool]) -> Option<column_scan::Layout> {
         None
     }
@@ -243,8 +245,13 @@ pub(crate) fn prefixed<'a>(
 /// Refuses columns that the format cannot hold.
 pub(crate) fn check(encoding: &Encoding, columns: &[Field], is_key: bool) -> Result<()> {
     let format = encoding.format;
-    let shown =
-        || columns.iter().map(|one| format!("`{}` {}", one.name, one.kind)).collect::<Vec<_>>().join(", ");
+    let shown = || {
+        columns
+            .iter()
+            .map(|column| format!("`{}` {}", column.name, column.kind))
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
     match format {
         Format::None if !columns.is_empty() => {
             return Err(Error::statement(format!(
@@ -260,14 +267,18 @@ pub(crate) fn check(encoding: &Encoding, columns: &[Field], is_key: bool) -> Res
         }
         _ => {}
     }
-    if is_key && let Some(map) = columns.iter().find(|one| one.kind.has_map()) {
+
+    if is_key && let Some(map) = columns.iter().find(|column| column.kind.has_map()) {
         return Err(Error::statement(format!(
             "Map keys, including types that contain maps, are not supported, for equal maps may have different bytes. \
              Key column name: `{}`. Column type: {}.",
             map.name, map.kind
         )));
     }
-    columns.iter().try_for_each(|one| format.check_type(&one.kind))?;
+
+    columns.iter().try_for_each(|column| format.check_type(&column.kind))?;
+
+    // Deriving the schema finds the columns that Avro or Protobuf cannot express.
     let row = || SqlType::Struct(columns.into());
     match format {
         Format::Avro if encoding.is_wrapped(columns.len(), is_key) => {
@@ -278,6 +289,7 @@ pub(crate) fn check(encoding: &Encoding, columns: &[Field], is_key: bool) -> Res
         }
         _ => {}
     }
+
     match encoding.wrap {
         Some(false) if is_key && matches!(columns, [Field { kind: SqlType::Struct(_), .. }]) => Ok(()),
         Some(_) if columns.len() != 1 && !is_key => {
@@ -305,8 +317,11 @@ pub(crate) fn codec(
     if !encoding.envelopes.is_empty() {
         return Ok(Box::new(envelopes::Enveloped::new(encoding, columns, is_key, topic, schemas)?));
     }
+
     let wrapped = encoding.is_wrapped(columns.len(), is_key);
-    if let (Some(kind), false) = (encoding.format.registers(), columns.is_empty()) {
+    if let Some(kind) = encoding.format.registers()
+        && !columns.is_empty()
+    {
         let subject = schema_registry::subject(topic, is_key);
         return Ok(Box::new(Registered::new(kind, columns, wrapped, encoding, schemas, subject)));
     }
@@ -345,7 +360,7 @@ mod tests {
 
     pub(super) fn columns(schema: &str) -> Vec<Field> {
         let elements = crate::syntax::parser::elements(schema).unwrap();
-        elements.into_iter().map(|one| Field { name: one.name, kind: one.kind }).collect()
+        elements.into_iter().map(|element| Field { name: element.name, kind: element.kind }).collect()
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The fast path for Avro and Protobuf records: one pass that builds only the columns that a query uses, and checks the others.
 //!
-//! Invariant: it returns what [`Codec::read`] returns, or nothing. Errors and rare encodings are left to that function.
+//! Invariant: a scan returns what [`Codec::read`] returns, or nothing. Errors and rare encodings are left to that
+//! function.
 
 mod avro;
 mod protobuf;
@@ -21,13 +22,13 @@ use crate::data::value::Value;
 /// The most writer schemas whose layouts a scan keeps.
 const LAYOUTS_MAX: usize = 64;
 
-/// A value on its way into an array.
+/// A scanned value, before it is appended to an Arrow array.
 #[derive(Clone)]
 pub(crate) enum Cell {
-    /// As for `standard_sql::ColumnBuilder::push_integer`.
+    /// An integer, in the form that `standard_sql::ColumnBuilder::push_integer` takes.
     Integer(i64),
     Double(f64),
-    /// A part of the row's text.
+    /// A range of [`ScannedRow::text`].
     Text(Range<usize>),
     Value(Value),
 }
@@ -35,24 +36,25 @@ pub(crate) enum Cell {
 impl Cell {
     pub(crate) const NULL: Self = Self::Value(Value::Null);
 
-    /// Keeps the variant if it can. Assigning a whole cell copies it through the stack, which stalls the processor.
+    /// Overwrites only the number if the cell holds an integer already. Assigning a whole cell copies it through the
+    /// stack, which stalls the processor.
     #[inline(always)]
     pub(crate) fn set_integer(&mut self, number: i64) {
-        if let Self::Integer(own) = self { *own = number } else { *self = Self::Integer(number) }
+        if let Self::Integer(current) = self { *current = number } else { *self = Self::Integer(number) }
     }
 
     #[inline(always)]
     pub(crate) fn set_double(&mut self, number: f64) {
-        if let Self::Double(own) = self { *own = number } else { *self = Self::Double(number) }
+        if let Self::Double(current) = self { *current = number } else { *self = Self::Double(number) }
     }
 
     #[inline(always)]
     pub(crate) fn set_text(&mut self, range: Range<usize>) {
-        if let Self::Text(own) = self { *own = range } else { *self = Self::Text(range) }
+        if let Self::Text(current) = self { *current = range } else { *self = Self::Text(range) }
     }
 }
 
-/// The columns of one record. Unused ones can hold anything.
+/// The columns of one record. The cells of unused columns can hold anything.
 pub(crate) struct ScannedRow {
     pub(crate) cells: Vec<Cell>,
     pub(crate) text: String,
@@ -68,11 +70,12 @@ impl ScannedRow {
 /// What becomes of a field of the writer's schema.
 #[derive(Clone, Copy)]
 enum Target {
-    /// It is only checked.
+    /// The field is only checked.
     Nothing,
-    /// It has the type of this column.
+    /// The field has the type of the column with this index, and is stored in it.
     Column(usize),
-    /// It is built and converted, which can fail even if this column is not used.
+    /// The field is built and converted for the column with this index. The conversion can fail even if the column is
+    /// not used.
     Converted(usize),
 }
 
@@ -80,17 +83,20 @@ enum Target {
 struct Mapping {
     resolution: Arc<Resolution>,
     targets: Vec<Target>,
-    /// The used columns of a record without fields.
+    /// The index and value of each used column, for a record that omits all its fields.
     defaults: Vec<(usize, Value)>,
 }
 
 impl Mapping {
-    /// `absent` has the value of each field that a record omits.
+    /// `absent` has the value of each field that a record omits. Returns `None` if the fast path cannot read the
+    /// schema.
     fn new(resolution: &Arc<Resolution>, absent: Value, used: &[bool]) -> Option<Self> {
         let (Resolution::Record(parts), Value::Struct(fields)) = (&**resolution, &absent) else {
             return None;
         };
-        let (mut targets, mut defaults) = (vec![Target::Nothing; fields.len()], Vec::new());
+
+        let mut targets = vec![Target::Nothing; fields.len()];
+        let mut defaults = Vec::new();
         for (column, (part, is_used)) in parts.iter().zip(used).enumerate() {
             defaults.extend(is_used.then_some((column, part.apply(&absent).ok()?)));
             match part {
@@ -115,6 +121,7 @@ impl Mapping {
     }
 }
 
+/// Whether applying a resolution always succeeds, so that an unused column needs no conversion to be checked.
 fn cannot_fail(resolution: &Resolution) -> bool {
     match resolution {
         Resolution::Adapt(from, to) => from == to,
@@ -135,13 +142,13 @@ enum Writer {
 
 /// How to read the records of one writer schema.
 pub(crate) struct Layout {
-    /// What they start with: the id of the schema, and the indexes of a message.
+    /// The bytes that the records start with: the schema id and, for Protobuf, the message indexes.
     prefix: Vec<u8>,
     plan: Option<(Writer, Mapping)>,
 }
 
 impl Layout {
-    /// Leaves them to the codec.
+    /// Returns a layout that leaves the records with this prefix to the codec.
     pub(super) fn by_rows(prefix: &[u8]) -> Self {
         Self { prefix: prefix.to_vec(), plan: None }
     }
@@ -186,6 +193,7 @@ impl ColumnScanner {
         Self { codec, used: used.to_vec(), layouts: Vec::new(), row }
     }
 
+    /// Scans a record. Returns `None` if the codec has to read it.
     pub(crate) fn scan(&mut self, data: &Bytes, header: Option<&[u8]>) -> Option<&ScannedRow> {
         let record = &*super::prefixed(&*self.codec, data, header).ok()?;
         let known = self.layouts.iter().position(|layout| record.starts_with(&layout.prefix));
@@ -193,8 +201,12 @@ impl ColumnScanner {
             self.layouts.insert(0, self.codec.layout(record, &self.used)?);
             self.layouts.truncate(LAYOUTS_MAX);
         }
-        let (layout, row) = (&self.layouts[known.unwrap_or(0)], &mut self.row);
-        let ((writer, mapping), data) = (layout.plan.as_ref()?, &record[layout.prefix.len()..]);
+
+        let layout = &self.layouts[known.unwrap_or(0)];
+        let (writer, mapping) = layout.plan.as_ref()?;
+        let data = &record[layout.prefix.len()..];
+
+        let row = &mut self.row;
         row.text.clear();
         for (column, value) in &mapping.defaults {
             row.cells[*column] = Cell::Value(value.clone());

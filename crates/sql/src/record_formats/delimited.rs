@@ -93,6 +93,7 @@ fn parse(text: &str, quoted: bool, kind: &SqlType) -> Result<Value, CodecError> 
         i32::try_from(number()?)
             .map_err(|_| CodecError::new(format!("'{text}' is out of range for {}", kind.base())))
     };
+
     Ok(match kind {
         SqlType::Bytes => Value::Bytes(BASE64.decode(text).map_err(|error| error.to_string())?.into()),
         SqlType::Date => Value::Date(small()?),
@@ -112,9 +113,9 @@ fn split(line: &str, delimiter: char) -> Result<Vec<(String, bool)>, CodecError>
     let mut fields = Vec::new();
     let mut chars = line.chars().peekable();
     loop {
-        let (mut field, mut quoted) = (String::new(), false);
-        if chars.next_if_eq(&'"').is_some() {
-            quoted = true;
+        let mut field = String::new();
+        let quoted = chars.next_if_eq(&'"').is_some();
+        if quoted {
             loop {
                 match chars.next() {
                     Some('"') if chars.next_if_eq(&'"').is_some() => field.push('"'),
@@ -124,6 +125,7 @@ fn split(line: &str, delimiter: char) -> Result<Vec<(String, bool)>, CodecError>
                 }
             }
         }
+
         while let Some(c) = chars.next_if(|c| *c != delimiter) {
             field.push(c);
         }

@@ -15,7 +15,7 @@ use crate::data::types::{Field, SqlType};
 use crate::data::value::Value;
 use crate::error::Result;
 
-/// The envelopes around a key or a row. It is stored in the command topic.
+/// The envelopes around a key or a row. This type is stored in the command topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Envelopes {
     pub(crate) has_schema: bool,
@@ -35,7 +35,8 @@ impl Envelopes {
     }
 }
 
-/// Stands for a delete event where only values can be returned, as in a serde. It has more values than any row of its source.
+/// Stands for a delete event where only values can be returned, as in a serde. The marker has one more value than a
+/// row of its source, which tells the two apart.
 #[derive(Clone, Copy)]
 pub(crate) struct DeleteMarker {
     pub(crate) columns: usize,
@@ -51,6 +52,7 @@ impl DeleteMarker {
     }
 }
 
+/// The codec of a key or a row that is inside envelopes.
 pub(super) struct Enveloped {
     /// The codec of the outermost envelope.
     outer: Box<dyn Codec>,
@@ -69,6 +71,8 @@ impl Enveloped {
     ) -> Result<Self> {
         let envelopes = encoding.envelopes;
         let is_wrapped = encoding.is_wrapped(columns.len(), is_key);
+
+        // The type is built from the row outwards, one envelope at a time.
         let field = |name: &str, kind| Field { name: name.to_owned(), kind };
         let mut kind = if is_wrapped { SqlType::Struct(columns.into()) } else { columns[0].kind.clone() };
         let mut fields = Vec::new();
@@ -79,6 +83,7 @@ impl Enveloped {
         if envelopes.has_schema {
             fields = vec![field("payload", kind)];
         }
+
         let plain = Encoding {
             envelopes: Envelopes::default(),
             wrap: (fields.len() == 1).then_some(true),
@@ -88,7 +93,7 @@ impl Enveloped {
         Ok(Self { outer, envelopes, is_wrapped, delete_marker: DeleteMarker { columns: columns.len() } })
     }
 
-    /// Returns `None` for a delete event.
+    /// Returns the key or row inside the envelopes, or `None` for a delete event.
     fn open(&self, bytes: &Bytes) -> Result<Option<Value>, CodecError> {
         let mut inner = Value::Struct(self.outer.read(bytes)?.into());
         if self.envelopes.has_schema

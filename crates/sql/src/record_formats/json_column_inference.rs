@@ -11,11 +11,11 @@ use crate::data::schema::is_pseudo;
 use crate::data::types::{Field, SqlType};
 use crate::ksql::catalog::Source;
 
-/// An object with more fields than this is a MAP; at the top level, the others are left out.
+/// An object with more fields than this becomes a MAP. At the top level, the fields beyond this limit are left out.
 const FIELDS_MAX: usize = 500;
-/// Deeper values are JSON text.
+/// Values that are nested deeper than this are read as JSON text.
 const DEPTH_MAX: usize = 16;
-/// A longer integer is text.
+/// An integer with more digits than this is read as text.
 const DIGITS_MAX: usize = 38;
 
 /// A double holds every integer of this length.
@@ -35,7 +35,7 @@ enum Guess {
     Time,
     /// Empty text, which many producers write for a missing time.
     Blank,
-    /// Also anything that fits no other type.
+    /// Any other text, and values that fit no other type.
     Text,
     Array(Box<Guess>),
     Object(Vec<(String, Guess)>),
@@ -63,20 +63,22 @@ fn is_time(raw: &str) -> bool {
         && ["\"", "Z\"", "+99\"", "+9999\"", "+99:99\""].contains(&&*offset.replace('-', "+"))
 }
 
-/// Names in upper case that an object has in several spellings.
-type Twins = HashSet<String>;
+/// The names, in upper case, that one object has in several spellings, such as `id` and `ID`.
+type AmbiguousNames = HashSet<String>;
 
-/// A name is in upper case, unless that needs quotes as well, or is the name of another column.
-fn column_name(name: &str, twins: &Twins) -> String {
+/// Returns the column name for a JSON member. The name is folded to upper case, unless it needs quotes anyway, is
+/// ambiguous, or would be that of a pseudo column.
+fn column_name(name: &str, ambiguous_names: &AmbiguousNames) -> String {
     let upper = name.to_ascii_uppercase();
     let is_word = upper.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    if is_word && !twins.contains(&upper) && !is_pseudo(&upper) { upper } else { name.to_owned() }
+    if is_word && !ambiguous_names.contains(&upper) && !is_pseudo(&upper) { upper } else { name.to_owned() }
 }
 
 impl Guess {
-    /// Adds to `twins`, which invalidates the guess.
-    fn add(&mut self, raw: &str, depth: usize, twins: &mut Twins) {
-        let own = match raw.as_bytes().first() {
+    /// Widens the guess so that it covers the JSON value `raw`. If this adds to `ambiguous_names`, the guess may have
+    /// wrong names and must be made again.
+    fn add(&mut self, raw: &str, depth: usize, ambiguous_names: &mut AmbiguousNames) {
+        let observed = match raw.as_bytes().first() {
             Some(b'n') => return,
             Some(b't' | b'f') => Self::Boolean,
             Some(b'[') if depth < DEPTH_MAX => Self::Array(Box::default()),
@@ -88,36 +90,40 @@ impl Guess {
             _ if raw == "\"\"" => Self::Blank,
             _ => Self::Text,
         };
-        match (&*self, &own) {
-            (Self::Blank, Self::Time) => *self = own,
+
+        match (&*self, &observed) {
+            (Self::Blank, Self::Time) => *self = observed,
             (Self::Time, Self::Blank) => {}
             (Self::Unknown, _) | (Self::Integer, Self::Huge) | (Self::Integer | Self::Huge, Self::Number) => {
-                *self = own
+                *self = observed
             }
             (Self::Huge, Self::Integer) | (Self::Number, Self::Integer | Self::Huge) => {}
-            _ if std::mem::discriminant(self) == std::mem::discriminant(&own) => {}
+            _ if std::mem::discriminant(self) == std::mem::discriminant(&observed) => {}
             _ => *self = Self::Text,
         }
+
         match self {
-            Self::Array(item) => items(raw).iter().for_each(|one| item.add(one.get(), depth + 1, twins)),
+            Self::Array(item) => {
+                for element in items(raw) {
+                    item.add(element.get(), depth + 1, ambiguous_names);
+                }
+            }
             Self::Object(fields) => {
                 let mut spellings = std::collections::HashMap::new();
                 for (name, value) in members(raw).unwrap_or_default() {
-                    if spellings
-                        .insert(name.to_ascii_uppercase(), name.clone())
-                        .is_some_and(|other| other != name)
-                    {
-                        twins.insert(name.to_ascii_uppercase());
+                    let previous = spellings.insert(name.to_ascii_uppercase(), name.clone());
+                    if previous.is_some_and(|previous| previous != name) {
+                        ambiguous_names.insert(name.to_ascii_uppercase());
                     }
-                    let name = column_name(&name, twins);
+
+                    let name = column_name(&name, ambiguous_names);
                     let place = fields.iter().position(|(known, _)| *known == name).unwrap_or(fields.len());
                     if place == fields.len() && place <= FIELDS_MAX {
                         fields.push((name, Self::Unknown));
                     }
-                    fields
-                        .get_mut(place)
-                        .into_iter()
-                        .for_each(|(_, field)| field.add(value.get(), depth + 1, twins));
+                    if let Some((_, field)) = fields.get_mut(place) {
+                        field.add(value.get(), depth + 1, ambiguous_names);
+                    }
                 }
             }
             _ => {}
@@ -179,12 +185,20 @@ pub(crate) struct Inferred {
 /// Returns no columns unless at least half of the values are JSON objects.
 pub(crate) fn infer(values: &[&Bytes]) -> Inferred {
     let objects: Vec<&str> = values.iter().filter_map(|value| object_text(value)).collect();
-    let (mut guess, mut twins) = (Guess::Unknown, Twins::new());
-    objects.iter().for_each(|text| guess.add(text, 0, &mut twins));
-    if !twins.is_empty() {
-        guess = Guess::Unknown;
-        objects.iter().for_each(|text| guess.add(text, 0, &mut twins));
+    let mut guess = Guess::Unknown;
+    let mut ambiguous_names = AmbiguousNames::new();
+    for text in &objects {
+        guess.add(text, 0, &mut ambiguous_names);
     }
+
+    // The first pass may have folded a name before it met the other spelling.
+    if !ambiguous_names.is_empty() {
+        guess = Guess::Unknown;
+        for text in &objects {
+            guess.add(text, 0, &mut ambiguous_names);
+        }
+    }
+
     let time_texts = guess.time_paths();
     match guess {
         Guess::Object(fields) if objects.len() * 2 >= values.len() => {
@@ -196,9 +210,10 @@ pub(crate) fn infer(values: &[&Bytes]) -> Inferred {
     }
 }
 
-/// Says why a JSON object would be skipped or have a number changed under the guessed columns. `is_unreadable` is what decoding found.
+/// Returns why a JSON object would be skipped, or would have a number changed, under the guessed columns.
+/// `is_unreadable` says whether decoding it has failed.
 pub(crate) fn misfit(source: &Source, value: &[u8], is_unreadable: bool) -> Option<String> {
-    // A fraction, an exponent, a padded number in quotes, or a long integer.
+    // Only a fraction, an exponent, a padded number in quotes or a long integer can be changed.
     let may_change = || {
         value.windows(2).any(|pair| matches!(pair, [b'0'..=b'9', b'.' | b'e' | b'E'] | [b'"', b'0' | b'+']))
             || value.split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() > DOUBLE_DIGITS)
@@ -206,7 +221,11 @@ pub(crate) fn misfit(source: &Source, value: &[u8], is_unreadable: bool) -> Opti
     if is_unreadable {
         return read_fields(object_text(value)?, &source.schema.values()).err().map(String::from);
     }
-    let text = may_change().then(|| std::str::from_utf8(value).ok())??;
+    if !may_change() {
+        return None;
+    }
+
+    let text = std::str::from_utf8(value).ok()?;
     let columns = source.schema.0.iter().filter(|column| column.role == crate::data::schema::Role::Value);
     changed_member(text.trim_start_matches('\u{feff}'), columns.map(|column| (&*column.name, &column.kind)))
 }
@@ -217,8 +236,8 @@ fn changed_member<'a>(
 ) -> Option<String> {
     let all: Vec<(Cow<'_, str>, &RawValue)> = members(object).ok()?;
     fields.find_map(|(name, kind)| {
-        let (_, value) = (all.iter().rfind(|(own, _)| own == name))
-            .or_else(|| all.iter().rfind(|(own, _)| own.eq_ignore_ascii_case(name)))?;
+        let (_, value) = (all.iter().rfind(|(member, _)| member == name))
+            .or_else(|| all.iter().rfind(|(member, _)| member.eq_ignore_ascii_case(name)))?;
         changed_number(value.get(), kind).map(|reason| format!("the field {name}: {reason}"))
     })
 }
@@ -229,6 +248,7 @@ pub(crate) fn may_change_as_double(raw: &str) -> bool {
     raw.starts_with('"') || raw.len() > DOUBLE_DIGITS && !raw.contains(['.', 'e', 'E'])
 }
 
+/// Returns why a JSON value would not keep its number if it were read as `kind`.
 fn changed_number(raw: &str, kind: &SqlType) -> Option<String> {
     match kind {
         SqlType::Bigint | SqlType::Decimal { .. } | SqlType::Double
@@ -246,7 +266,9 @@ fn changed_number(raw: &str, kind: &SqlType) -> Option<String> {
             .ok()
             .filter(|number| number.fract() != 0.0)
             .map(|_| format!("{raw} is not a valid {kind}")),
-        SqlType::Array(item) => items(raw).into_iter().find_map(|one| changed_number(one.get(), item)),
+        SqlType::Array(item) => {
+            items(raw).into_iter().find_map(|element| changed_number(element.get(), item))
+        }
         SqlType::Struct(fields) => {
             changed_member(raw, fields.iter().map(|field| (&*field.name, &field.kind)))
         }

@@ -1,7 +1,7 @@
 //! The fast path for JSON records: one pass over an object, without allocating for columns that a query does not use. Names and
 //! strings are read 16 bytes at a time with SIMD instructions, and numbers eight digits at a time.
 //!
-//! Invariant: it returns what `read_fields` returns, or nothing. Errors and rare syntax are left to that function.
+//! Invariant: a scan returns what `read_fields` returns, or nothing. Errors and rare syntax are left to that function.
 
 use std::ops::Range;
 
@@ -48,7 +48,7 @@ impl Token {
     }
 }
 
-/// So many digits fit into an `i64`.
+/// The most decimal digits that always fit into an `i64`.
 const DIGITS_MAX: usize = 18;
 
 pub(crate) const POWERS_OF_TEN: [u64; DIGITS_MAX + 1] = {
@@ -90,7 +90,8 @@ fn load(bytes: &[u8], at: usize) -> u8x16 {
 
 /// A column's `"name":`. Members usually come in the order of the columns, so one comparison recognizes the next.
 pub(crate) struct Name {
-    /// Zero if the name needs an escape, or differs from another only in case.
+    /// The length of `"name":` in bytes. Zero turns the comparison off, for a name that needs an escape or differs
+    /// from another only in case.
     length: usize,
     first: NamePart,
     rest: Vec<NamePart>,
@@ -99,8 +100,9 @@ pub(crate) struct Name {
 /// Up to 16 bytes of a [`Name`].
 struct NamePart {
     exact: u8x16,
-    /// The bits of its bytes, with and without those that tell letter case.
+    /// Selects the bits of the part's bytes.
     mask: u8x16,
+    /// Like `mask`, without the bits that tell letter case.
     folding_mask: u8x16,
 }
 
@@ -131,7 +133,10 @@ impl NamePart {
 impl Name {
     pub(crate) fn of(columns: &[Field]) -> Vec<Self> {
         let mut counts = std::collections::HashMap::<_, usize>::new();
-        columns.iter().for_each(|column| *counts.entry(column.name.to_uppercase()).or_default() += 1);
+        for column in columns {
+            *counts.entry(column.name.to_uppercase()).or_default() += 1;
+        }
+
         let name = |Field { name, .. }: &Field| {
             let is_plain = !name.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\'))
                 && counts[&name.to_uppercase()] == 1;
@@ -157,7 +162,7 @@ impl Name {
     }
 }
 
-/// Reads `columns` into the start of `values`. Columns beyond the end of `used` are used.
+/// Reads `columns` into the start of `values`. A column beyond the end of `used` counts as used.
 pub(super) fn read(
     text: &str,
     columns: &[Field],
@@ -165,6 +170,7 @@ pub(super) fn read(
     used: &[bool],
     values: &mut Vec<Value>,
 ) -> Option<()> {
+    // Up to 32 columns need no allocation.
     let (mut few, mut many) = ([Match::None; 32], Vec::new());
     let matches = few.get_mut(..columns.len()).unwrap_or_else(|| {
         many.resize(columns.len(), Match::None);
@@ -173,8 +179,11 @@ pub(super) fn read(
     if values.len() < columns.len() {
         values.resize_with(columns.len(), Value::default);
     }
+
     let mut row = Target { columns, used, matches, values };
     scan(text, names, &mut row)?;
+
+    // `values` is reused, so a column that the object lacks may still hold a value of the previous record.
     for (value, _) in row.values.iter_mut().zip(row.matches).filter(|(_, found)| **found == Match::None) {
         *value = Value::Null;
     }
@@ -296,6 +305,8 @@ impl Scanner<'_> {
         self.take(byte).then_some(())
     }
 
+    /// Scans an object that makes up the whole text. Each member is first compared with the column after the previous
+    /// member's.
     fn object(mut self, names: &[Name], row: &mut impl Members) -> Option<()> {
         let (bytes, mut next) = (self.text.as_bytes(), 0);
         self.expect(b'{')?;
@@ -310,8 +321,10 @@ impl Scanner<'_> {
                 next += 1;
             } else {
                 let (at, last) = Self { ..self }.unexpected_member(row)?;
-                (self.at, next) = (at, last.map_or(next, |index| index + 1));
+                self.at = at;
+                next = last.map_or(next, |index| index + 1);
             }
+
             if self.expect(b',').is_none() {
                 self.expect(b'}')?;
                 self.skip_white_space();
@@ -320,7 +333,8 @@ impl Scanner<'_> {
         }
     }
 
-    /// Returns the position after the member, and the last column that it belongs to.
+    /// Reads a member that is not the next column, by comparing its name with all columns. Returns the position after
+    /// the member, and the last column that it belongs to.
     #[inline(never)]
     fn unexpected_member(mut self, row: &mut impl Members) -> Option<(usize, Option<usize>)> {
         self.expect(b'"')?;
@@ -328,7 +342,9 @@ impl Scanner<'_> {
         self.skip_plain_text()?;
         let name = &self.text[start..self.at - 1];
         self.expect(b':')?;
-        let ((token, range), mut last) = (self.value()?, None);
+        let (token, range) = self.value()?;
+        let mut last = None;
+
         let has_exact = row.columns().iter().any(|column| column.name == name);
         for index in 0..row.columns().len() {
             let column = &row.columns()[index];
@@ -405,6 +421,7 @@ impl Scanner<'_> {
                 return self.at - start;
             }
         }
+
         while let Some(digit @ b'0'..=b'9') = self.peek() {
             *number = number.wrapping_mul(10).wrapping_add(u64::from(digit - b'0'));
             self.at += 1;
@@ -414,11 +431,14 @@ impl Scanner<'_> {
 
     #[inline(always)]
     fn number(&mut self) -> Option<Token> {
-        let (is_negative, first, mut digits) = (self.take(b'-'), self.peek(), 0);
+        let is_negative = self.take(b'-');
+        let first = self.peek();
+        let mut digits = 0;
         let whole = self.digits(&mut digits);
         if whole == 0 || whole > 1 && first == Some(b'0') {
             return None;
         }
+
         let scale =
             if self.take(b'.') { Some(self.digits(&mut digits)).filter(|count| *count > 0)? } else { 0 };
         if self.take(b'e') || self.take(b'E') {
@@ -433,7 +453,8 @@ impl Scanner<'_> {
     }
 }
 
-/// The number with one digit in each byte, the most significant in the lowest. Each step combines neighbors.
+/// Returns the number whose decimal digits are the bytes of `word`, with the most significant digit in the lowest
+/// byte. Each step combines neighboring groups of digits.
 #[inline(always)]
 fn value_of_digits(word: u64) -> u64 {
     let pairs = (word * 10 + (word >> 8)) & 0x00ff_00ff_00ff_00ff;

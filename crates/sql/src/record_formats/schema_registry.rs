@@ -52,7 +52,8 @@ pub(crate) trait Schemas: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// The registry for the ids in the records of a subject's topic, if that is more restricted.
+    /// Returns the registry in which to look up the schema ids of a subject's records, if that is more restricted than
+    /// this one.
     fn for_records(&self, _subject: &str) -> Option<SchemasRef> {
         None
     }
@@ -63,23 +64,23 @@ pub(crate) fn unknown_guid(guid: &str) -> Error {
 }
 
 /// Used when no registry is configured: rejects the formats that need one.
-struct Nowhere;
+struct NoRegistry;
 
-fn nowhere<T>() -> Result<T> {
+fn no_registry<T>() -> Result<T> {
     Err(Error::server("this format needs a schema registry: set ksql.schema.registry.url"))
 }
 
-impl Schemas for Nowhere {
+impl Schemas for NoRegistry {
     fn schema(&self, _: i32) -> Result<Arc<Schema>> {
-        nowhere()
+        no_registry()
     }
 
     fn latest(&self, _: &str) -> Result<Option<(i32, Arc<Schema>)>> {
-        nowhere()
+        no_registry()
     }
 
     fn register(&self, _: &str, _: Kind, _: &str) -> Result<(i32, Arc<Schema>)> {
-        nowhere()
+        no_registry()
     }
 }
 
@@ -89,7 +90,7 @@ pub(crate) struct SchemasRef(pub(crate) Arc<dyn Schemas>);
 
 impl Default for SchemasRef {
     fn default() -> Self {
-        Self(Arc::new(Nowhere))
+        Self(Arc::new(NoRegistry))
     }
 }
 
@@ -162,7 +163,7 @@ impl Readers {
         self.look_up(data, header).ok().map(|written| written.id)
     }
 
-    /// Returns a value with a prefix, and the type that its schema gives it.
+    /// Decodes a key or value that starts with its schema id. Returns it with the type that its schema gives it.
     pub(crate) fn read(&self, bytes: &Bytes) -> Result<(Value, SqlType), CodecError> {
         let written = self.look_up(bytes, None)?;
         written.writer.read_record(written.payload)
@@ -209,6 +210,7 @@ pub(crate) fn definition(source: &Source, is_key: bool) -> Result<Option<(Kind, 
     format.definition(!is_key).map(|text| Some((format.kind, text))).map_err(Error::statement)
 }
 
+/// The codec of the formats that use a registry: Avro, Protobuf and JSON_SR.
 pub(super) struct Registered {
     kind: Kind,
     columns: Vec<Field>,
@@ -216,10 +218,10 @@ pub(super) struct Registered {
     encoding: Encoding,
     schemas: SchemasRef,
     subject: String,
-    /// Resolved on first use.
+    /// The schema to write with, which is resolved on first use.
     writer: OnceLock<Writer>,
     readers: Readers,
-    /// By the writer's schema id and Protobuf message.
+    /// The cached resolutions, by the writer's schema id and the name of its Protobuf message.
     resolved: Mutex<HashMap<(i32, String), Arc<Resolved>>>,
 }
 
@@ -233,7 +235,7 @@ struct Writer {
 /// How the records of one writer schema become rows.
 struct Resolved {
     resolution: Arc<Resolution>,
-    /// Why each of them lacks values.
+    /// The problem to report for each record, if the writer schema lacks fields that have no default.
     problem: Option<String>,
 }
 
@@ -267,7 +269,7 @@ impl Registered {
         if self.wrapped { Value::Struct(values.into()) } else { values[0].clone() }
     }
 
-    /// `None` unless the schema is derived from the source's columns.
+    /// Returns the codec of a source's keys or values, or `None` unless its schema is derived from the columns.
     fn of(source: &Source, is_key: bool) -> Option<Self> {
         let (encoding, columns) = if is_key {
             (&source.key, source.schema.keys())
@@ -297,16 +299,22 @@ impl Registered {
             .is_ok_and(|theirs| fits(&self.row_type(), &theirs))
     }
 
-    /// The schema with the declared id, else SQL's own if it is registered, else the subject's newest.
+    /// Returns the schema to write with: the one with the declared id, else the one derived from the columns if the
+    /// registry accepts it, else the subject's newest.
     fn writer(&self) -> Result<&Writer, CodecError> {
         if let Some(known) = self.writer.get() {
             return Ok(known);
         }
+
         let schemas = &self.schemas.0;
-        let own =
+        let register_derived =
             |annotated| schemas.register(&self.subject, self.kind, &self.definition(annotated).ok()?).ok();
         let newest = || schemas.current(&self.subject).ok()?.filter(|(_, schema)| self.can_write(schema));
-        let derived = if self.encoding.schema_id.is_none() { own(true).or_else(|| own(false)) } else { None };
+        let derived = if self.encoding.schema_id.is_none() {
+            register_derived(true).or_else(|| register_derived(false))
+        } else {
+            None
+        };
         let is_derived = derived.is_some();
         let (id, schema) = match self.encoding.schema_id {
             Some(id) => (id, schemas.schema(id).map_err(|error| error.message)?),
@@ -314,12 +322,14 @@ impl Registered {
                 .or_else(newest)
                 .ok_or_else(|| format!("the subject {} has no schema for these columns", self.subject))?,
         };
+
         // The schema that is derived from the columns allows all nulls.
         let omits_forbidden_nulls = !is_derived && self.subject.ends_with("-value");
         Ok(self.writer.get_or_init(|| Writer { id, prepared: Prepared::new(schema), omits_forbidden_nulls }))
     }
 
-    /// `kind` is the type of what the writer schema has decoded.
+    /// Returns how records of this writer schema become rows, from the cache if possible. `kind` is the type of what
+    /// the writer schema has decoded.
     fn resolved(&self, written: &Written, kind: &SqlType) -> Result<Arc<Resolved>, CodecError> {
         let Written { id, writer, payload } = written;
         let message = writer.message(&mut payload.clone())?;
@@ -328,17 +338,23 @@ impl Registered {
         if let Some(resolved) = known().get(&key) {
             return Ok(resolved.clone());
         }
+
         let reader = self.encoding.schema_id.or(self.encoding.reader_id).map(|id| self.schemas.0.schema(id));
         let reader = reader.transpose().map_err(|error| error.message)?.map(Prepared::new);
         let name = message.as_ref().map(|message| message.full_name());
         let declared = reader.as_ref().map(|reader| Shape::of(reader, self.encoding.full_name.as_deref()));
-        let other_message =
-            name.filter(|name| matches!(&declared, Some(Shape::Protobuf(own)) if own.full_name() != *name));
+        let other_message = name.filter(
+            |name| matches!(&declared, Some(Shape::Protobuf(descriptor)) if descriptor.full_name() != *name),
+        );
         let reader = reader.as_ref().map_or(Shape::Plain, |reader| Shape::of(reader, name));
         let writer = message.clone().map_or_else(|| Shape::of(writer, None), Shape::Protobuf);
-        let (mut missing, whole) = (Vec::new(), self.whole_key(kind));
+
+        let mut missing = Vec::new();
+        let whole = self.whole_key(kind);
         let resolution =
             Resolution::new((&writer, kind), (&reader, whole.unwrap_or(&self.row_type())), &mut missing);
+
+        // Without this check, a Protobuf message of another type would be read as a row of defaults.
         let resolution = match (resolution, other_message) {
             (Resolution::Record(parts), Some(name))
                 if parts.iter().all(|part| matches!(part, Resolution::Constant(_))) =>
@@ -348,6 +364,7 @@ impl Registered {
             (resolution, _) => resolution,
         };
         let resolution = if whole.is_some() { Resolution::Record(vec![resolution]) } else { resolution };
+
         let problem = (!missing.is_empty()).then(|| {
             format!(
                 "a record with schema id {id} has no field {}, and the source's schema has no default",
@@ -371,7 +388,7 @@ impl Registered {
         (self.wrapped && self.subject.ends_with("-key") && !has_field).then_some(kind)
     }
 
-    /// The schema of the columns.
+    /// Returns the text of the schema that is derived from the columns.
     fn definition(&self, annotated: bool) -> Result<String, SchemaError> {
         let (kind, name) = (self.row_type(), self.encoding.full_name.as_deref());
         match self.kind {

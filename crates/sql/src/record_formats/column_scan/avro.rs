@@ -82,17 +82,24 @@ fn scalar(reader: &mut Reader<'_>, schema: &Schema, row: &mut ScannedRow) -> Opt
         Schema::Float => Cell::Double(f32::from_le_bytes(take_array(&mut reader.rest)?).into()),
         Schema::Double => Cell::Double(f64::from_le_bytes(take_array(&mut reader.rest)?)),
         Schema::String | Schema::Uuid(_) => row.add_text(utf8(reader.bytes().ok()?)?),
-        Schema::Enum(own) => row.add_text(own.symbols.get(reader.unsigned().ok()?)?),
-        Schema::Decimal(own) if own.precision.get() <= 38 => {
-            let digits = match &own.inner {
+        Schema::Enum(enumeration) => row.add_text(enumeration.symbols.get(reader.unsigned().ok()?)?),
+        Schema::Decimal(decimal) if decimal.precision.get() <= 38 => {
+            let digits = match &decimal.inner {
                 InnerDecimalSchema::Fixed(fixed) => reader.take(fixed.size),
                 InnerDecimalSchema::Bytes => reader.bytes(),
             };
+
+            // The digits are a big-endian two's complement number, so the first byte carries the sign.
             let (first, rest) = digits.ok()?.split_first()?;
             let append = |number: i64, byte: &u8| Some(number.checked_mul(256)? | i64::from(*byte));
             let number = rest.iter().try_fold(i64::from(*first as i8), append)?;
-            (number.unsigned_abs().checked_ilog10() < Some(own.precision.get() as u32))
-                .then_some(Cell::Integer(number))?
+
+            let fits_precision =
+                number.unsigned_abs().checked_ilog10() < Some(decimal.precision.get() as u32);
+            if !fits_precision {
+                return None;
+            }
+            Cell::Integer(number)
         }
         _ => return None,
     })

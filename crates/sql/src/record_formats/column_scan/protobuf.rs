@@ -33,7 +33,7 @@ fn take<'a>(data: &mut &'a [u8], wire_type: WireType) -> Option<Encoded<'a>> {
 struct Field {
     layout: FieldLayout,
     is_repeated: bool,
-    /// It is in a oneof with others, which it clears.
+    /// Whether the field shares a oneof with other fields, which it clears when it is set.
     has_alternatives: bool,
 }
 
@@ -70,7 +70,7 @@ impl Field {
 
 pub(super) struct Message {
     descriptor: MessageDescriptor,
-    /// In the order of their numbers.
+    /// The fields, in the order of their numbers.
     fields: Vec<Field>,
 }
 
@@ -83,7 +83,8 @@ impl Message {
         // The needed fields that are not plain scalars form a smaller message, which the codec reads.
         let (mut others, mut places) = (Vec::new(), Vec::new());
         while !data.is_empty() {
-            let (start, (number, wire_type)) = (data, decode_key(&mut data).ok()?);
+            let start = data;
+            let (number, wire_type) = decode_key(&mut data).ok()?;
             let place = self.fields.binary_search_by_key(&number, |field| field.layout.number).ok()?;
             let (field, target) = (&self.fields[place], mapping.targets[place]);
             if matches!(target, Target::Nothing) && !field.has_alternatives {
@@ -106,12 +107,14 @@ impl Message {
                 }
             }
         }
+
         if others.is_empty() {
             return Some(());
         }
         let Value::Struct(values) = protobuf::read(others.into(), &self.descriptor).ok()? else {
             return None;
         };
+
         places.sort_unstable();
         places.dedup();
         for place in places {
