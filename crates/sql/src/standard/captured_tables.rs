@@ -23,9 +23,10 @@ pub(crate) struct CapturedTables {
     client: Secured,
     admin: Admin,
     known: tokio::sync::Mutex<Known>,
-    /// The deleted connector of each table that has none now, by the id of the topic. It is read without waiting for a refresh.
+    /// The name of the deleted connector of each table that has no connector now, by topic id. This is kept outside
+    /// `known`, so that it can be read without waiting for a refresh.
     former_connectors: Mutex<BTreeMap<String, String>>,
-    /// The ids of the topics that a snapshot was filling, likewise.
+    /// The ids of the topics that a snapshot was filling at the last refresh. This too is read without waiting.
     loading: Mutex<BTreeSet<String>>,
 }
 
@@ -47,7 +48,7 @@ impl CapturedTables {
         }
     }
 
-    /// Says so if a table's connector had been deleted at the last look at the descriptions.
+    /// Returns a notice if a table's connector had been deleted when the descriptions were last read.
     pub(crate) fn end_of_capture(&self, table: &Captured) -> Option<String> {
         let connector = self.former_connectors.lock().get(&table.topic_id)?.clone();
         Some(format!(
@@ -56,11 +57,11 @@ impl CapturedTables {
         ))
     }
 
-    /// Says so if a table's connector has yet to finish its snapshot.
+    /// Returns a notice if a table's connector has yet to finish its snapshot.
     pub(crate) async fn unfinished_snapshot(&self, table: &Captured) -> Option<String> {
         let is_loading = || self.loading.lock().contains(&table.topic_id);
         if is_loading() {
-            // If that fails, the last look stands.
+            // The snapshot may have finished since the last refresh. If this refresh fails, the last state stands.
             let _ = self.find(|_| false).await;
         }
         is_loading().then(|| {
@@ -87,6 +88,7 @@ impl CapturedTables {
         Ok(self.find(|table| table.topic == topic).await?.pop())
     }
 
+    /// Reads what is new in the schema topics, and returns all descriptions, including those of deleted topics.
     pub(crate) async fn refresh(&self) -> Result<Vec<Arc<Captured>>> {
         let mut known = self.known.lock().await;
         let mut names = self.admin.list_topics(true).await.map_err(unreachable)?;

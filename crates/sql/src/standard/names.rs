@@ -1,4 +1,5 @@
-//! The names and types that standard SQL shows. ksqlDB folds names to upper case, and PostgreSQL to lower case. Pure.
+//! The names and types that standard SQL shows. ksqlDB folds names to upper case, and PostgreSQL to lower case. This
+//! module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +10,11 @@ use crate::data::types::{Field, SqlType};
 use crate::ksql::catalog::Source;
 use crate::ksql::streaming_query::{Columns, Part};
 
-/// A name in upper case becomes lower case, unless that one is taken. Other names were quoted, and stay as they are.
+/// Folds a name in upper case to lower case, unless the lower-case name is taken. Any other name was quoted, and stays
+/// as it is.
 pub(crate) fn folded(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
-    Some(name.to_lowercase())
-        .filter(|lower| lower.to_uppercase() == name && !is_taken(lower))
-        .unwrap_or_else(|| name.to_owned())
+    let lower = name.to_lowercase();
+    if lower.to_uppercase() == name && !is_taken(&lower) { lower } else { name.to_owned() }
 }
 
 fn folded_fields(fields: &[Field]) -> Vec<Field> {
@@ -37,6 +38,8 @@ pub(crate) fn folded_type(kind: &SqlType) -> SqlType {
 /// The columns of a source, keys first, and the slot of each in the rows of a scan.
 pub(crate) fn columns(source: &Source, system: &[&str]) -> (Vec<Field>, Vec<usize>) {
     let scope = Columns::of(source, &source.name).1.0;
+
+    // The order is keys, window bounds, values, and then the system columns that are named in `system`.
     let rank = |slot: &usize| match (scope[*slot].part, &*scope[*slot].name) {
         (Part::Key, _) => Some(0),
         (Part::Pseudo, name) if is_window_bound(name) => Some(1),
@@ -45,6 +48,7 @@ pub(crate) fn columns(source: &Source, system: &[&str]) -> (Vec<Field>, Vec<usiz
     };
     let mut slots: Vec<usize> = (0..scope.len()).filter(|slot| rank(slot).is_some()).collect();
     slots.sort_by_key(rank);
+
     let field = |slot: &usize| {
         let (name, kind) = (scope[*slot].name.clone(), scope[*slot].kind.clone());
         match scope[*slot].part {

@@ -36,10 +36,10 @@ use table::Reading;
 const SHOW_VIEWS: &str = "SELECT * FROM ottla_views ORDER BY 1, 2";
 const SHOW_MATERIALIZED_VIEWS: &str = "SELECT * FROM ottla_views WHERE kind = 'materialized' ORDER BY 1, 2";
 
-/// The query of a new view.
+/// The planned query of a new view.
 pub(crate) struct PlannedView {
     pub(crate) columns: Vec<standard_sql::views::TypedColumn>,
-    /// That of a materialized one.
+    /// The dataflow plan, if the view is materialized.
     pub(crate) plan: Option<standard_sql::views::Plan>,
     pub(crate) references: References,
     pub(crate) notes: Vec<String>,
@@ -51,25 +51,28 @@ impl From<standard_sql::Error> for Rejection {
     }
 }
 
-/// A statement that is authorized and may have a thread.
+/// A statement that is authorized, and has been admitted to run on a query thread.
 struct Admitted {
     statement: Statement,
     environment: Environment,
     admission: Admission,
     needs: Needs,
     problems: Arc<Problems>,
-    /// The readers of its tables stop waiting when this is dropped.
+    /// The readers of the statement's tables stop waiting when this receiver is dropped.
     readers: mpsc::Receiver<Result<Found>>,
 }
 
 impl Server {
+    /// Parses and authorizes a statement, builds everything that it needs to be planned, and waits for its admission.
     async fn admit_standard(
         &self,
         request: StandardRequest<'_>,
         session: &Session,
     ) -> Result<Admitted, Rejection> {
         self.check_properties(session)?;
-        let (mut engine, tenant) = (self.engine(session), self.0.tenants.of_session(session).await);
+        let mut engine = self.engine(session);
+        let tenant = self.0.tenants.of_session(session).await;
+
         let parameter = |(oid, text): &(u32, Option<String>)| match oid {
             0 => Parameter::Unknown,
             _ => Parameter::Typed(*oid, text.clone()),
@@ -81,9 +84,12 @@ impl Server {
             sql => sql,
         };
         let statement = tenant.evaluate(false, || Statement::parse(sql, parameters)).await?;
+
+        // Resolving declares the named topics in `engine`. The catalog lists the sources as they were before that.
         let views = session.views(&engine.views)?;
         let declared = engine.clone();
         let named = self.resolve_tables(statement.tables().collect(), &views, &mut engine, session).await?;
+
         let (sender, readers) = mpsc::channel(1);
         let problems = Arc::<Problems>::default();
         let cluster = Cluster::new(self, sender, tenant.quotas.clone());
@@ -99,10 +105,12 @@ impl Server {
             needs: Needs::default(),
         };
         let tables = expansion.tables(&statement, named.clone()).await?;
+
         let mut needs = expansion.needs;
         needs.references.named = named;
         needs.described_table = statement.described_table().filter(|_| needs.references.named.is_empty());
         let listings = self.listings(&needs, &views, &declared, session).await?;
+
         let admission = self.admit(&tenant, &engine.properties).await?;
         let limits = Limits {
             memory: admission.memory,
@@ -113,6 +121,7 @@ impl Server {
             stack_bytes: crate::STACK_BYTES,
             on_thread_start: service_runtime::panics::unwind_on_this_thread,
         };
+
         let functions = functions::named(needs.functions.iter().map(String::as_str), &engine);
         let listed = listings.iter().map(|listing| &listing.name).filter(|name| !name.is_public());
         let schemas =
@@ -133,7 +142,7 @@ impl Server {
         Ok(Admitted { statement, environment, admission, needs, problems, readers })
     }
 
-    /// Returns the columns of a query, the first of which get these names.
+    /// Returns the columns of a query. The first columns are renamed to `names`.
     pub(crate) async fn describe_query(
         &self,
         query: &str,
@@ -166,6 +175,7 @@ impl Server {
         let names = create.columns.clone();
         let lateness = create.options.lateness;
         let is_materialized = create.noun == Noun::MaterializedView;
+
         let (sender, planned) = oneshot::channel();
         spawn_query_thread(move || {
             let planned = if is_materialized {
@@ -177,6 +187,7 @@ impl Server {
             drop(admission);
             let _ = sender.send(planned);
         })?;
+
         let (columns, plan) = planned.await.map_err(|_| internal_error())??;
         Ok(PlannedView {
             columns,
@@ -192,7 +203,8 @@ impl Server {
         request: StandardRequest<'_>,
         session: &Session,
     ) -> Result<Vec<Option<u32>>, Rejection> {
-        let (count, (sender, types)) = (request.parameters.len(), oneshot::channel());
+        let count = request.parameters.len();
+        let (sender, types) = oneshot::channel();
         let mut admitted = self.admit_standard(request, session).await?;
         spawn_query_thread(move || {
             let types = Query::infer_parameters(&mut admitted.statement, &admitted.environment, count);
@@ -214,6 +226,7 @@ impl Server {
         }
     }
 
+    /// Plans a query on a thread of its own, which then sends the rows. Returns as soon as the columns are known.
     pub(crate) async fn select(
         &self,
         request: StandardRequest<'_>,
@@ -222,18 +235,24 @@ impl Server {
         let (is_run, convert) = (request.is_run, request.convert);
         let Admitted { statement, environment, admission, problems, needs, readers } =
             self.admit_standard(request, session).await?;
-        let ((sender, rows), (planned, columns)) = (mpsc::channel(WAITING), oneshot::channel());
+
+        let (sender, rows) = mpsc::channel(WAITING);
+        let (planned, columns) = oneshot::channel();
+        // One slot is reserved, so that an error can be sent without waiting when the channel is full.
         let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
         let notes = environment.notes.clone();
         let weak = sender.downgrade();
         let is_canceled = move || weak.upgrade().is_none_or(|sender| sender.is_closed());
-        let (client, sqlstate) = (Cluster::new(self, sender, Arc::default()), Arc::<OnceLock<_>>::default());
+        let client = Cluster::new(self, sender, Arc::default());
+        let sqlstate = Arc::<OnceLock<_>>::default();
         let (server, code) = (self.clone(), sqlstate.clone());
+
         spawn_query_thread(move || {
             let _admission = admission;
             let query = Query::plan(statement, environment, is_canceled);
             let _ = planned.send(query.as_ref().map(Query::columns).map_err(Clone::clone));
             let (Ok(mut query), true) = (query, is_run) else { return };
+
             let outcome = catch_unwind(AssertUnwindSafe(|| send_rows(&mut query, &client, convert)));
             server.0.spilled_bytes.fetch_add(query.spilled_bytes() as u64, Ordering::Relaxed);
             match outcome.unwrap_or_else(|_| Err(to_analytics(internal_error()))) {
@@ -246,12 +265,15 @@ impl Server {
             // The client need not wait for the threads to end.
             drop((readers, client));
         })?;
+
         let columns = columns.await.map_err(|_| internal_error())??;
         let type_ids = Some(columns.iter().map(|column| column.oid).collect());
-        let column = |own: standard_sql::Column| Column { name: own.name, kind: own.kind, role: Role::Value };
+        let column =
+            |output: standard_sql::Column| Column { name: output.name, kind: output.kind, role: Role::Value };
         let mut results =
             Results::new(self, Schema(columns.into_iter().map(column).collect()), rows, problems);
-        (results.type_ids, results.sqlstate) = (type_ids, sqlstate);
+        results.type_ids = type_ids;
+        results.sqlstate = sqlstate;
         results.notes = needs.warnings;
         results.notes.extend(notes.messages(&session.time_zone));
         results.time_zone = session.time_zone.clone();
@@ -267,7 +289,9 @@ fn send_rows(
     let columns = query.columns();
     while let Some(batch) = query.next(client.closed())? {
         for mut row in batch.rows()? {
-            row.iter_mut().zip(&columns).for_each(|(value, column)| convert(value, column.oid));
+            for (value, column) in row.iter_mut().zip(&columns) {
+                convert(value, column.oid);
+            }
             if let Err(Stop::Failed(error)) = client.send(row) {
                 return Err(to_analytics(*error));
             }

@@ -1,4 +1,4 @@
-//! A captured table as a table of standard SQL. Its current rows come from table shards.
+//! A captured table as a table of standard SQL. The current rows come from table shards.
 
 use std::sync::Arc;
 
@@ -17,9 +17,9 @@ use crate::server::topic_scan::Ranges;
 use crate::views::{Captured, EventReader};
 
 pub(super) struct CapturedTable {
-    /// As the statement or its plain view knows it.
+    /// The table's description as the statement, or the plain view that uses it, knows it.
     pub(super) table: Captured,
-    /// As it is now.
+    /// The table's latest description.
     pub(super) current: Arc<Captured>,
     pub(super) source: Arc<Source>,
     /// See [`standard_sql::Table::input`].
@@ -30,7 +30,7 @@ pub(super) struct CapturedTable {
 }
 
 impl CapturedTable {
-    /// The only keys of records that can match.
+    /// Returns the only record keys that can match the query's bounds, or `None` if the table has to be scanned.
     fn keys(&self, bounds: &Bounds<'_>) -> Option<Vec<Vec<Value>>> {
         let columns =
             Vec::from_iter(self.current.key()?.into_iter().map(|index| &self.current.columns[index]));
@@ -41,10 +41,11 @@ impl CapturedTable {
         if !columns.iter().all(is_known) {
             return None;
         }
+
         let keys = matching_keys(&Vec::from_iter(columns.iter().map(|column| column.to_source())), bounds)?;
         let text = |key: &Vec<Value>| {
             let text = json::object(columns.iter().copied().zip(key));
-            // Connect may escape a character in another way.
+            // A key with an escape cannot be looked up, because Connect may escape the character in another way.
             (!text.contains('\\')).then(|| vec![Value::text(text)])
         };
         keys.iter().map(text).collect()
@@ -78,10 +79,12 @@ impl standard_sql::Table for CapturedTable {
         self.current.check_columns(&self.table, &columns).map_err(to_analytics)?;
         let scan = Scan { keys: self.keys(bounds), ..Scan::of_slots(self.source.clone(), &[]) };
         self.reading.check_scan(&scan).map_err(to_analytics)?;
+
         let (unit, rows) = match &scan.keys {
             Some(keys) => ("keys", keys.len()),
             None => ("offsets", self.ranges.values().map(|range| (range.end - range.start) as usize).sum()),
         };
+
         let events = EventReader::new(&self.current, columns.clone(), &self.source.schemas);
         let decode: Decode = Box::new(move |topic, record, _| {
             events.read(record.value).map_err(|cause| {

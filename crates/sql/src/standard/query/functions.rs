@@ -14,23 +14,26 @@ use crate::processing_errors::Problems;
 use crate::standard::names;
 use crate::syntax::expression::Expression;
 
-/// Those of these names that exist.
+/// Returns the functions that exist among `names`. A name is tried as it is, and then in upper case.
 pub(super) fn named<'a>(names: impl Iterator<Item = &'a str>, engine: &Engine) -> BTreeMap<String, Function> {
     let function = |name: &str| {
-        let exists = |own: &String| {
-            engine.catalog.functions.contains_key(own) || crate::functions::names().any(|known| known == own)
+        let exists = |candidate: &String| {
+            engine.catalog.functions.contains_key(candidate)
+                || crate::functions::names().any(|known| known == candidate)
         };
-        let (own, engine) =
-            ([name.to_owned(), name.to_uppercase()].into_iter().find(exists)?, engine.clone());
+        let registered_name = [name.to_owned(), name.to_uppercase()].into_iter().find(exists)?;
+        let engine = engine.clone();
         let bind: Function = Arc::new(move |kinds| {
-            bind(&own, kinds, &engine).map_err(|error| standard_sql::Error::new("42883", error.message))
+            bind(&registered_name, kinds, &engine)
+                .map_err(|error| standard_sql::Error::new("42883", error.message))
         });
         Some((name.to_owned(), bind))
     };
     names.filter_map(function).collect()
 }
 
-/// A call that would be null and a counted error in ksqlDB's dialect fails the query.
+/// Compiles a call of a function with arguments of these types. Where ksqlDB's dialect would return null and count an
+/// error, the call fails the query.
 fn bind(name: &str, kinds: &[SqlType], engine: &Engine) -> Result<BoundFunction> {
     let slot = |(index, kind): (usize, &SqlType)| Slot {
         source: None,
@@ -43,12 +46,14 @@ fn bind(name: &str, kinds: &[SqlType], engine: &Engine) -> Result<BoundFunction>
     let call = Expression::Call { name: name.to_owned(), arguments, at: Default::default() };
     let compiled =
         crate::expression::compile(&scope.resolve(&call, "SELECT", &engine.catalog)?, &scope.kinds())?;
-    let (kind, budget, problems) = (
-        compiled.kind.clone().unwrap_or(SqlType::String),
-        engine.properties.row_budget(),
-        Problems::default(),
-    );
-    let (result, mut bytes) = (names::folded_type(&kind), 0);
+
+    let kind = compiled.kind.clone().unwrap_or(SqlType::String);
+    let result = names::folded_type(&kind);
+
+    // The memory budget applies to the sum of all values that this bound function returns.
+    let budget = engine.properties.row_budget();
+    let problems = Problems::default();
+    let mut bytes = 0;
     let mut evaluate = move |row: &[crate::Value]| {
         let value = budget.run(|| compiled.evaluate(row));
         problems.collect();

@@ -23,7 +23,7 @@ use crate::server::topic_scan::Ranges;
 use crate::syntax::statement::Kind;
 use crate::views::{Body, Captured, Input, View, Views};
 
-/// Each use of a view counts, because it is planned again.
+/// The most uses of plain views in one statement. Each use counts, because the view is planned again for it.
 const EXPANSIONS_MAX: usize = 200;
 const DEPTH_MAX: usize = 32;
 /// How long a query waits for the marker of a transaction that a view has committed.
@@ -32,11 +32,11 @@ const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
 /// What a view that is defined by a statement has to remember.
 #[derive(Default)]
 pub(crate) struct References {
-    /// What its own text names.
+    /// The relations that the statement's own text names.
     pub(crate) named: Vec<(Name, Input)>,
-    /// What it scans, by the numbers in its plan.
+    /// The inputs that the statement scans, indexed by their numbers in its plan.
     pub(crate) scanned: Vec<Input>,
-    /// The names and queries of the plain views in it.
+    /// The names and queries of the plain views that were expanded into the statement.
     pub(crate) expanded: Vec<(Name, String)>,
 }
 
@@ -50,8 +50,9 @@ pub(super) struct Needs {
     pub(super) described_table: Option<String>,
     pub(super) references: References,
     pub(super) warnings: Vec<String>,
-    /// By topic, so that all scans of one end at the same offsets.
+    /// The offsets to scan, by topic, so that all scans of a topic end at the same offsets.
     ranges: BTreeMap<String, Ranges>,
+    /// How many plain views enclose the statement that is being expanded.
     depth: usize,
 }
 
@@ -61,7 +62,7 @@ pub(super) struct Expansion<'a> {
     pub(super) tenant: &'a Tenant,
     pub(super) views: &'a Views,
     pub(super) reading: Arc<Reading>,
-    /// Otherwise the statement is only planned.
+    /// Whether the statement will run. If not, it is only planned.
     pub(super) is_run: bool,
     pub(super) needs: Needs,
 }
@@ -99,6 +100,7 @@ impl Expansion<'_> {
         })
     }
 
+    /// Returns the number of an input in the plan, and assigns the next one at its first use.
     fn number(&mut self, input: &Input) -> usize {
         let scanned = &mut self.needs.references.scanned;
         scanned.iter().position(|known| known == input).unwrap_or_else(|| {
@@ -107,11 +109,13 @@ impl Expansion<'_> {
         })
     }
 
+    /// Returns the offsets of a source's topic that the statement scans. They are fixed at the first call.
     async fn ranges(&mut self, source: &Source) -> crate::Result<Ranges> {
         if self.is_run && !self.needs.ranges.contains_key(&source.topic) {
             self.reading.cluster.check_topic(source).await?;
             let mut ranges = self.server.current_ranges(source, self.tenant).await?;
-            // The rows of tables and views come from their latest state.
+            // In a repeatable transaction, a stream keeps the offsets of its first scan. The rows of tables and views
+            // come from their latest state, so a change only gives a warning.
             if let Some(snapshot) = &self.session.snapshot {
                 if source.kind == Kind::Stream && !self.views.writes(&source.topic) {
                     ranges = snapshot.lock().entry(source.topic.clone()).or_insert(ranges).clone();
@@ -164,23 +168,30 @@ impl Expansion<'_> {
 
     async fn captured(&mut self, table: &Captured, input: &Input) -> Result<Relation, Rejection> {
         self.session.caller.topic(Operation::Read, &table.topic)?;
+
+        // A plain view has stored the description from when it was created, so the current one is looked up.
         let current = if self.needs.depth == 0 {
             Arc::new(table.clone())
         } else {
             let found = self.server.0.captured_tables.of_topic(&table.topic).await?;
             found.ok_or_else(|| standard_sql::Error::undefined_table(&table.name.to_string()))?
         };
+
         let source =
             Arc::new(current.as_source(self.server.read(|state| state.engine.catalog.schemas.clone())));
         self.server.0.tables.admit_captured(&source);
         let ranges = self.ranges(&source).await?;
         self.warn_of(&source, &ranges).await;
+
         let tables = &self.server.0.captured_tables;
         let cause = tables.end_of_capture(&current).or(tables.unfinished_snapshot(&current).await);
-        let notice = cause.map(|cause| format!("{cause}."));
-        self.needs
-            .warnings
-            .extend(notice.filter(|notice| self.is_run && !self.needs.warnings.contains(notice)));
+        if let Some(notice) = cause.map(|cause| format!("{cause}."))
+            && self.is_run
+            && !self.needs.warnings.contains(&notice)
+        {
+            self.needs.warnings.push(notice);
+        }
+
         Ok(Relation::Table(Arc::new(CapturedTable {
             table: table.clone(),
             current,
@@ -204,11 +215,13 @@ impl Expansion<'_> {
                 format!("a statement can use {EXPANSIONS_MAX} plain views, nested {DEPTH_MAX} deep");
             return Err(standard_sql::Error::new("54001", message).into());
         }
+
         let statement = self.tenant.evaluate(false, || Statement::parse(&view.sql, Vec::new())).await?;
         self.needs.depth += 1;
         let tables =
             self.tables(&statement, names.iter().cloned().zip(view.inputs.clone()).collect()).await?;
         self.needs.depth -= 1;
+
         let columns = view.columns.iter().take(column_count).map(|column| column.name.clone()).collect();
         let time_zone = view.time_zone.as_deref().and_then(standard_sql::TimeZone::parse).unwrap_or_default();
         Ok(Relation::View(Arc::new(PlainView { statement, tables, columns, time_zone })))
@@ -217,6 +230,7 @@ impl Expansion<'_> {
     async fn materialized(&mut self, view: &Arc<View>, input: &Input) -> Result<Relation, Rejection> {
         let source = Arc::new(view.as_source().expect("it has a topic"));
         self.session.caller.topic(Operation::Read, &source.topic)?;
+
         let is_first_use = !self.needs.references.scanned.contains(input);
         if self.is_run && is_first_use {
             self.warn_of_uncommitted_rows(view);
@@ -234,6 +248,7 @@ impl Expansion<'_> {
                 self.check_stream(view, &source, readable.output_end).await?;
             }
         }
+
         let ranges = self.ranges(&source).await?;
         let fields = view.columns.iter().map(|column| column.to_source()).collect();
         Ok(Relation::Table(Arc::new(ViewTable {
@@ -247,15 +262,15 @@ impl Expansion<'_> {
     }
 
     fn warn_of_uncommitted_rows(&mut self, view: &Arc<View>) {
-        let below = self.views.upstream(view, |_| true);
-        if below.iter().any(|table| self.session.has_uncommitted_rows(table.id)) {
+        let upstream = self.views.upstream(view, |_| true);
+        if upstream.iter().any(|table| self.session.has_uncommitted_rows(table.id)) {
             self.needs
                 .warnings
                 .push(format!("{} gets the rows of this transaction only at COMMIT.", view.name));
         }
     }
 
-    /// Makes sure that a scan of a view that only appends will return all rows up to an offset.
+    /// Waits until a scan of an append-only view will return all rows up to the offset `end`.
     async fn check_stream(&mut self, view: &View, source: &Source, end: i64) -> crate::Result<()> {
         let started_at = Instant::now();
         loop {
@@ -274,6 +289,8 @@ impl Expansion<'_> {
                     source.topic
                 )));
             }
+
+            // The transaction's marker has not arrived yet. Forget the offsets, so that they are fetched again.
             self.needs.ranges.remove(&source.topic);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

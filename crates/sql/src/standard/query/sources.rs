@@ -22,10 +22,11 @@ use crate::standard::names;
 use crate::syntax::statement::Kind;
 use crate::views::{Body, Captured, Input, StoredSource, View, Views};
 
-/// A tool asks for the columns of all tables many times in a row.
+/// How long sampled columns are kept. A database tool asks for the columns of all tables many times in a row.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// By user and topic, because a user may lack access to a schema.
+/// The sampled columns and their time, by user and topic. The user is in the key because a user may lack access to a
+/// schema.
 type Samples = BTreeMap<(Option<String>, String), (Instant, Vec<Field>)>;
 
 /// The columns that the catalog lists for undeclared topics. A query infers its own.
@@ -33,8 +34,8 @@ pub(crate) type SampledColumns = Mutex<Samples>;
 
 /// The sources that the caller may describe, by their names in standard SQL.
 fn visible_sources(engine: &Engine, session: &Session) -> BTreeMap<String, Arc<Source>> {
-    let (all, sees) =
-        (&engine.catalog.sources, |source: &&Arc<Source>| session.caller.sees_topic(&source.topic));
+    let all = &engine.catalog.sources;
+    let sees = |source: &&Arc<Source>| session.caller.sees_topic(&source.topic);
     let is_taken = |name: &str| all.get(name).filter(sees).is_some();
     all.values().filter(sees).map(|source| (names::folded(&source.name, is_taken), source.clone())).collect()
 }
@@ -65,7 +66,8 @@ impl Server {
         self.notice_of_lost_rows(source, ranges).await
     }
 
-    /// If two have the same name, the first by its topic counts.
+    /// Lists the captured tables that the caller may see. Of two tables with the same name, the one whose topic sorts
+    /// first is listed.
     async fn captured_listings(&self, views: &Views, session: &Session) -> Vec<Listing> {
         let found = self.0.captured_tables.find(|table| is_visible(table, views, session)).await;
         let tables = found
@@ -116,13 +118,22 @@ impl Server {
                 }
             }
         }
-        self.declare_topics(others.iter().map(|(_, own)| *own).collect(), engine, session).await?;
-        for (name, own) in others {
-            let source =
-                engine.catalog.sources.get(own).filter(|source| session.caller.sees_topic(&source.topic));
+
+        // The remaining names are sources or topics. A topic is declared first, so that both are in the catalog.
+        self.declare_topics(others.iter().map(|(_, source_name)| *source_name).collect(), engine, session)
+            .await?;
+        for (name, source_name) in others {
+            let source = engine
+                .catalog
+                .sources
+                .get(source_name)
+                .filter(|source| session.caller.sees_topic(&source.topic));
             let source = source.ok_or_else(|| standard_sql::Error::undefined_table(&name.name))?;
-            let owner =
-                if source.is_undeclared { session.user.as_ref() } else { engine.source_owners.get(own) };
+            let owner = if source.is_undeclared {
+                session.user.as_ref()
+            } else {
+                engine.source_owners.get(source_name)
+            };
             resolved.push((name.clone(), Input::Source(Box::new(StoredSource::of(source, owner.cloned())))));
         }
         Ok(resolved)
@@ -164,6 +175,7 @@ impl Server {
                 engine.catalog.sources.contains_key(name)
             }))),
         };
+
         let listing = |view: &Arc<View>| {
             let is_materialized = view.materialized().is_some();
             let key = view.table().and_then(|table| table.key.as_ref());
@@ -200,7 +212,8 @@ impl Server {
         TopicScan::connect(self, &tenant.quotas).await?.ranges(&source.topic, &(0..=i64::MAX), 0).await
     }
 
-    /// The caller's sources and views, and the other topics whose names do not start with `_`.
+    /// Lists what the catalog shows the caller: sources, views, captured tables, and the other topics whose names do
+    /// not start with `_`.
     pub(super) async fn listings(
         &self,
         needs: &Needs,
@@ -211,6 +224,7 @@ impl Server {
         if needs.catalog == CatalogUse::None {
             return Ok(Vec::new());
         }
+
         let (sources, caller) = (visible_sources(engine, session), &session.caller);
         let may_read = |topic: &str| caller.allows(Operation::Read, ResourceType::Topic, topic);
         let listing = |(name, source): (&String, &Arc<Source>)| {
@@ -225,9 +239,12 @@ impl Server {
             }
             listing
         };
+
         let mut listings: Vec<Listing> = sources.iter().map(listing).collect();
         listings.extend(self.view_listings(needs, views, engine, session).await?);
         listings.extend(self.captured_listings(views, session).await);
+
+        // A topic is listed only if no source or view stands for it already.
         let mut taken: BTreeSet<String> =
             sources.values().flat_map(|source| [source.name.clone(), source.topic.clone()]).collect();
         taken.extend(
@@ -237,6 +254,7 @@ impl Server {
                 .map(|listing| listing.name.name.clone()),
         );
         taken.extend(engine.views.iter().filter_map(|view| view.own_topic().map(str::to_owned)));
+
         self.0.sampled_columns.lock().retain(|_, (at, _)| at.elapsed() < SAMPLE_AGE_MAX);
         for topic in self.0.admin.list_topics(false).await.map_err(crate::server::unreachable)? {
             if topic.starts_with('_') || taken.contains(&*topic) || !caller.sees_topic(&topic) {
@@ -253,7 +271,8 @@ impl Server {
         Ok(listings)
     }
 
-    /// There are none if they cannot be inferred. A query of the topic says why.
+    /// Returns the columns that a sample of a topic suggests, or none if they cannot be inferred. A query of the topic
+    /// reports why.
     async fn sampled_columns(&self, topic: &str, engine: &Engine, session: &Session) -> Result<Vec<Field>> {
         let key = (session.user.as_ref().map(|user| user.principal.clone()), topic.to_owned());
         if let Some((_, columns)) = self.0.sampled_columns.lock().get(&key) {

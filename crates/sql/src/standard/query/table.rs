@@ -34,16 +34,17 @@ pub(super) struct SourceTable {
     pub(super) source: Arc<Source>,
     /// See [`standard_sql::Table::input`].
     pub(super) number: usize,
-    /// Whether a view has stored its columns.
+    /// Whether a plain view uses the source, and so has stored the source's columns.
     pub(super) is_in_view: bool,
-    /// What its topic held when the query started.
+    /// The offsets that the source's topic held when the query started.
     pub(super) ranges: Ranges,
     pub(super) columns: Vec<Field>,
     pub(super) slots: Vec<usize>,
     pub(super) reading: Arc<Reading>,
 }
 
-/// Returns each key that has one of the given values in each of its columns, unless a column can have any.
+/// Returns every key that can be formed from the possible values of each column. Returns `None` if a column can have
+/// any value, or if there are too many keys.
 pub(super) fn combinations(mut columns: impl Iterator<Item = Option<Vec<Value>>>) -> Option<Vec<Vec<Value>>> {
     columns.try_fold(vec![Vec::new()], |keys, values| {
         let values = values.filter(|values| values.len() * keys.len() <= KEYS_MAX)?;
@@ -55,7 +56,8 @@ pub(super) fn combinations(mut columns: impl Iterator<Item = Option<Vec<Value>>>
     })
 }
 
-/// The only values of these key columns that can match.
+/// Returns the only values of these key columns that can match the query's bounds, or `None` if the table has to be
+/// scanned.
 pub(super) fn matching_keys(columns: &[Field], bounds: &Bounds<'_>) -> Option<Vec<Vec<Value>>> {
     combinations(columns.iter().map(|column| {
         // Equal values of the other types can differ in their bytes.
@@ -117,6 +119,7 @@ impl standard_sql::Table for SourceTable {
         let scan = Arc::new(self.plan(&slots, bounds).map_err(to_analytics)?);
         let shares =
             shares(self.ranges.clone(), &scan, if self.source.kind == Kind::Table { 1 } else { readers });
+
         let records =
             shares.iter().flat_map(Ranges::values).map(|range| (range.end - range.start) as usize).sum();
         let extent = match &scan.keys {
@@ -124,6 +127,7 @@ impl standard_sql::Table for SourceTable {
             None if scan.timestamps == UNBOUNDED => format!("offsets={records}"),
             None => format!("offsets={records}, timestamps={:?}", scan.timestamps),
         };
+
         let reader = |ranges: Ranges| -> Reader {
             let (reading, scan, slots) = (self.reading.clone(), scan.clone(), slots.clone());
             Arc::new(move |rows, send| match reading.read(&scan, &slots, ranges.clone(), rows, send) {
@@ -163,7 +167,8 @@ impl Reading {
         send: &dyn Fn(Batch) -> bool,
     ) -> Outcome {
         let skipped = self.properties.is(SKIP_UNDECODABLE, false).then_some(&*self.problems);
-        let (mut decoder, mut is_empty) = (ColumnDecoder::new(scan, slots, skipped)?, true);
+        let mut decoder = ColumnDecoder::new(scan, slots, skipped)?;
+        let mut is_empty = true;
         let mut visit = |record: RawRecord<'_>| {
             is_empty = false;
             decoder.append(&record, rows)?;
@@ -173,6 +178,7 @@ impl Reading {
             self.problems.collect();
             if send(rows.finish()?) { Ok(()) } else { Err(Stop::Done) }
         };
+
         match scan.source.kind {
             Kind::Table => self.cluster.read_table(scan, &mut visit)?,
             _ => self.cluster.read_topic_since(scan, ranges, &mut visit)?,

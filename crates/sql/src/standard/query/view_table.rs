@@ -1,4 +1,5 @@
-//! A materialized view as a table of standard SQL. One that only appends is read from its topic, and any other from table shards.
+//! A materialized view as a table of standard SQL. An append-only view is read from its topic, and any other view from
+//! table shards.
 
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ impl ViewTable {
         self.view.key().map(<[usize]>::to_vec).filter(|_| self.source.kind == Kind::Table)
     }
 
-    /// The only keys of records that can match.
+    /// Returns the only record keys that can match the query's bounds, or `None` if the view has to be scanned.
     fn keys(&self, bounds: &Bounds<'_>) -> Option<Vec<Vec<Value>>> {
         use standard_sql::views::Type::{Array, Duration, Interval, Map, Struct};
         let columns = Vec::from_iter(self.key()?.into_iter().map(|index| &self.view.columns[index]));
@@ -43,6 +44,7 @@ impl ViewTable {
         {
             return None;
         }
+
         let keys = combinations(columns.iter().map(|column| bounds.typed_values(column)))?;
         Some(
             keys.iter()
@@ -66,14 +68,11 @@ impl standard_sql::Table for ViewTable {
     }
 
     fn input(&self) -> (usize, Changes) {
-        (
-            self.number,
-            if self.source.kind == Kind::Table {
-                Changes::Updates { key: self.key() }
-            } else {
-                Changes::Appends
-            },
-        )
+        let changes = match self.source.kind {
+            Kind::Table => Changes::Updates { key: self.key() },
+            Kind::Stream => Changes::Appends,
+        };
+        (self.number, changes)
     }
 
     fn scan(
@@ -88,6 +87,7 @@ impl standard_sql::Table for ViewTable {
             Some(keys) => ("keys", keys.len()),
             None => ("offsets", self.ranges.values().map(|range| (range.end - range.start) as usize).sum()),
         };
+
         let columns = Vec::from_iter(columns.iter().map(|index| self.view.columns[*index].clone()));
         let reading = self.reading.clone();
         let ranges = self.ranges.clone();
@@ -103,7 +103,7 @@ impl standard_sql::Table for ViewTable {
     }
 }
 
-/// Returns some columns of a record of a topic, or `None` if the record is no row.
+/// Decodes the given columns from a record of the named topic. Returns `None` if the record is no row.
 pub(super) type Decode =
     Box<dyn Fn(&str, &RawRecord<'_>, &[TypedColumn]) -> crate::Result<Option<Vec<Value>>> + Send + Sync>;
 
@@ -133,6 +133,7 @@ fn read(
         reading.problems.collect();
         if send(Batch::of_view(columns, &rows)?) { Ok(()) } else { Err(Stop::Done) }
     };
+
     let mut rows = Vec::new();
     let mut bytes = 0;
     let mut visit = |record: RawRecord<'_>| {
@@ -144,6 +145,7 @@ fn read(
         bytes = 0;
         send_rows(std::mem::take(&mut rows))
     };
+
     match scan.source.kind {
         Kind::Table => reading.cluster.read_table(scan, &mut visit)?,
         Kind::Stream => reading.cluster.read_topic_since(scan, ranges, &mut visit)?,
