@@ -1,4 +1,4 @@
-//! GROUP BY and DISTINCT. Without keys there is always a row.
+//! GROUP BY and DISTINCT. An aggregate without keys always has one row.
 //!
 //! ```text
 //! g | group                → rows | (values | their sum or extreme) for each call
@@ -21,7 +21,8 @@ use crate::error::Result;
 const GROUPS: u8 = b'g';
 const VALUES: u8 = b'v';
 
-/// `prefix` starts the keys of the values of this call and group.
+/// Applies changed arguments to the total of one call in one group. `prefix` returns the start of the store keys under
+/// which the call keeps that group's values.
 fn update_total<'a>(
     context: &mut Context<'_>,
     total: &mut Total,
@@ -36,11 +37,13 @@ fn update_total<'a>(
         sort_key::put_ordered(&mut key, value, Order { is_descending: is_max, nulls_first: false });
         key
     };
+
     let mut has_lost_extreme = false;
     for (value, mut count) in arguments.filter(|(value, _)| !value.is_null()) {
         if let Aggregate::List(list) = &call.function {
             lists::add(context.store, list, prefix(), value, count)?;
         } else if call.is_distinct {
+            // A distinct value counts only when its first copy arrives or its last copy is retracted.
             let key = key_of(value);
             if !only_appends {
                 let before = context.store.count(key, count, Value::Null)?;
@@ -52,6 +55,7 @@ fn update_total<'a>(
                 continue;
             }
         }
+
         total.add(&call.function, value, count)?;
         if matches!(call.function, Aggregate::Min | Aggregate::Max) {
             let value = canonical(value);
@@ -65,6 +69,8 @@ fn update_total<'a>(
             }
         }
     }
+
+    // The stored values are sorted with the best first, so the first is the new MIN or MAX.
     if has_lost_extreme {
         total.value = context.store.first_detail(&prefix())?;
     }
@@ -87,7 +93,7 @@ pub(super) fn apply(context: &mut Context<'_>, calls: &[Call], deltas: Vec<Delta
     Ok(())
 }
 
-/// Deletes the groups with these times. Their rows stay in the result.
+/// Deletes the state of the groups with these times. The groups' rows stay in the result.
 pub(super) fn forget(context: &mut Context<'_>, calls: &[Call], times: &Range<Value>) -> Result<()> {
     context.forget_section(GROUPS, times)?;
     for index in 0..calls.len() {
@@ -107,7 +113,7 @@ enum Outcome {
 
 struct Group<'a> {
     calls: &'a [Call],
-    /// Those of its keys.
+    /// The values of the group's key columns.
     values: &'a [Value],
 }
 
@@ -138,6 +144,8 @@ impl Group<'_> {
         Ok(Outcome::Results(results))
     }
 
+    /// Applies changes to the group that is stored under `key`. If its outcome changes, the old one is retracted
+    /// before the new one is emitted.
     fn update(&self, context: &mut Context<'_>, key: Vec<u8>, deltas: &[Delta]) -> Result<()> {
         let stored = context.store.read(&key)?;
         let pairs = stored.get(1..).unwrap_or_default().as_chunks::<2>().0;
@@ -153,6 +161,7 @@ impl Group<'_> {
             let arguments = deltas.iter().map(|delta| (&delta.row[self.values.len() + index], delta.count));
             update_total(context, total, call, || self.prefix_of_values(operator, time, index), arguments)?;
         }
+
         let mut new = Outcome::Absent;
         let mut entry = Vec::with_capacity(1 + 2 * self.calls.len());
         if rows > 0 || self.values.is_empty() {

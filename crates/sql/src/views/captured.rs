@@ -11,19 +11,20 @@ use crate::ksql::catalog::Source;
 use crate::record_formats::schema_registry::SchemasRef;
 use crate::syntax::statement::Kind;
 
-/// A `numeric` without limits. It leaves room for a product.
+/// The type of a `numeric` without a declared precision. The type leaves room for the product of two values.
 const UNLIMITED_DECIMAL: Type = Type::WideDecimal(50, 20);
 
-/// A view stores this, so the names of the fields are part of the command topic's format.
+/// The description of a captured table. A view stores it, so the names of the fields are part of the command topic's
+/// format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Captured {
     pub(crate) name: Name,
     pub(crate) topic: String,
     pub(crate) topic_id: String,
     pub(crate) columns: Vec<TypedColumn>,
-    /// The columns of its primary key.
+    /// The columns of the table's primary key.
     pub(super) key: Vec<String>,
-    /// The columns whose times are milliseconds in Avro. Those of the others are microseconds.
+    /// The columns whose times are milliseconds in Avro. All other times are microseconds.
     #[serde(default)]
     in_millis: Vec<String>,
 }
@@ -42,7 +43,7 @@ fn decimal_type(parameters: &Json) -> Option<Type> {
     }
 }
 
-/// Converts a schema of Connect. What SQL has no type for is text.
+/// Returns the SQL type for a Connect schema. A schema that has no SQL type becomes text.
 fn column_type(schema: &Json) -> Type {
     let name = schema["name"].as_str().unwrap_or_default();
     match (name.rsplit('.').next().unwrap_or_default(), schema["type"].as_str().unwrap_or_default()) {
@@ -99,7 +100,8 @@ impl Captured {
         self.in_millis.iter().any(|name| name == column)
     }
 
-    /// Its topic, for table shards. They are loaded on demand. Its id is negative, unlike those of statements.
+    /// Returns the table's topic as a source for table shards, which are loaded on demand. The source's id is a
+    /// negative hash of the topic id, so that it differs from the ids that statements give.
     pub(crate) fn as_source(&self, schemas: SchemasRef) -> Source {
         let hash = self.topic_id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -129,12 +131,13 @@ impl Captured {
                 Self::CHANGE_ADVICE
             )));
         }
+
         let is_kept = |column: &TypedColumn| {
             self.columns.contains(column)
                 && self.counts_millis(&column.name) == earlier.counts_millis(&column.name)
         };
         let Some(column) = used.into_iter().find(|column| !is_kept(column)) else { return Ok(()) };
-        let exists = self.columns.iter().any(|own| own.name == column.name);
+        let exists = self.columns.iter().any(|current| current.name == column.name);
         let change = if exists { "has another type now" } else { "was dropped or renamed" };
         Err(Error::statement(format!(
             "The column {} of {} {change}. {}",

@@ -17,7 +17,7 @@ const NO_EVENT: &str = "it is not a change event";
 /// Reads some columns of one table.
 pub(crate) struct EventReader {
     columns: Vec<TypedColumn>,
-    /// For each column, the microseconds in the unit of its times.
+    /// For each column, how many microseconds one unit of its Avro times is.
     units: Vec<i64>,
     key: Vec<String>,
     readers: Readers,
@@ -34,7 +34,7 @@ impl EventReader {
         Self { columns, units, key: table.key.clone(), readers: Readers::new(schemas) }
     }
 
-    /// Returns `None` for a delete. A column that is newer than the event is null.
+    /// Returns the row in a change event, or `None` for a delete. A column that is newer than the event is null.
     pub(crate) fn read(&self, event: &Bytes) -> Result<Option<Vec<Value>>, CodecError> {
         if event.first() == Some(&0) { self.read_avro(event) } else { self.read_json(event) }
     }
@@ -56,7 +56,8 @@ impl EventReader {
             return Ok(None);
         }
         let cells = members(after.get()).map_err(|_| NO_EVENT)?;
-        // The columns are usually in the order of the cells, so each search starts after the last.
+
+        // The columns are usually in the order of the cells, so each search starts after the previous match.
         let mut rest = cells.iter().cycle();
         let value = |column: &TypedColumn| match rest
             .by_ref()
@@ -70,7 +71,7 @@ impl EventReader {
     }
 
     fn read_avro(&self, event: &Bytes) -> Result<Option<Vec<Value>>, CodecError> {
-        // The error could show a schema that the reader may not see.
+        // The decoder's error is dropped, because it could show a schema that the user may not see.
         let (event, kind) =
             self.readers.read(event).map_err(|_| "it is not Avro with a schema of this server's registry")?;
         let (Value::Struct(parts), SqlType::Struct(fields)) = (&event, &kind) else {
@@ -81,6 +82,7 @@ impl EventReader {
             Some((Value::Struct(cells), SqlType::Struct(fields))) => (cells, fields),
             _ => return Err(NO_EVENT.into()),
         };
+
         let value = |(column, unit): (&TypedColumn, &i64)| match find(cells, fields, &column.name) {
             Some((cell, written)) => {
                 convert_cell(cell, written, &column.kind, *unit).ok_or_else(|| misfit(column))
@@ -98,11 +100,11 @@ fn find<'a>(values: &'a [Value], fields: &'a [Field], name: &str) -> Option<(&'a
 fn read_cell(raw: &str, kind: &Type) -> Option<Value> {
     match kind {
         _ if raw == "null" => Some(Value::Null),
-        // The reader of other JSON would cut a fraction off.
+        // Integers are parsed strictly here, because `json::read` would cut a fraction off.
         Type::Int16 => raw.parse::<i16>().ok().map(|number| Value::Integer(number.into())),
         Type::Int32 => raw.parse().ok().map(Value::Integer),
         Type::Int64 => raw.parse().ok().map(Value::Bigint),
-        // MySQL's TIME is a duration.
+        // MySQL's TIME is a duration and can be negative, which a time of day cannot.
         Type::Time(_) if raw.trim_start_matches('"').starts_with('-') => None,
         Type::Text if !raw.starts_with('"') => Some(Value::text(raw)),
         Type::WideDecimal(_, scale)

@@ -13,7 +13,7 @@ use crate::ksql::catalog::{Catalog, Source};
 use crate::ksql::engine::Owner;
 use crate::standard::names;
 
-/// A transaction's changes are one entry of the command topic.
+/// A change of the catalog. All changes of a transaction are one entry of the command topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Change {
     CreateSchema {
@@ -38,16 +38,16 @@ pub(crate) enum Change {
         topic: String,
         ids: TopicIds,
     },
-    /// A server has deleted those of a dropped view.
+    /// A server has deleted the topics of a dropped view.
     TopicsDeleted(ViewId),
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Views {
-    /// Those that users have created, with their owners.
+    /// The schemas that users have created, with their owners.
     pub(crate) schemas: BTreeMap<String, Option<Owner>>,
     all: BTreeMap<ViewId, Arc<View>>,
-    /// The dropped tables and materialized views whose topics may still exist, each with the id of its output.
+    /// The dropped tables and materialized views whose topics may still exist, each with the id of its output topic.
     pub(crate) dropped: BTreeMap<ViewId, Option<String>>,
 }
 
@@ -80,13 +80,13 @@ impl Views {
         self.iter().any(|view| view.own_topic() == Some(topic))
     }
 
-    /// What the table shards serve.
+    /// Returns the tables and materialized views whose topics exist, as sources for the table shards.
     pub(crate) fn sources(&self) -> Vec<Arc<Source>> {
         let ready = self.iter().filter(|view| view.topic_id().is_some());
         ready.filter_map(|view| view.as_source().map(Arc::new)).collect()
     }
 
-    /// Those whose topics have yet to be created.
+    /// Returns the tables and materialized views whose topics have yet to be created.
     pub(crate) fn without_topics(&self) -> impl Iterator<Item = &Arc<View>> {
         self.iter().filter(|view| view.own_topic().is_some() && view.topic_id().is_none())
     }
@@ -103,16 +103,17 @@ impl Views {
     /// The topics that a query of a view reads.
     pub(crate) fn read_topics(&self, view: &Arc<View>) -> BTreeSet<String> {
         let mut topics = BTreeSet::new();
-        for below in self.upstream(view, |view| view.own_topic().is_none()) {
-            match below.own_topic() {
+        for input in self.upstream(view, |view| view.own_topic().is_none()) {
+            match input.own_topic() {
                 Some(topic) => topics.extend([topic.to_owned()]),
-                None => topics.extend(below.input_sources().map(|source| source.topic.clone())),
+                None => topics.extend(input.input_sources().map(|source| source.topic.clone())),
             }
         }
         topics
     }
 
-    /// A view and those below it, each once and after its inputs. Only the inputs of views that `is_entered` accepts count.
+    /// Returns a view and the views that it reads, directly or not. Each comes once, after its inputs. Only the inputs
+    /// of views that `is_entered` accepts are followed.
     pub(crate) fn upstream(&self, view: &Arc<View>, is_entered: fn(&View) -> bool) -> Vec<Arc<View>> {
         let mut ordered = Vec::new();
         let mut seen = BTreeSet::new();
@@ -126,7 +127,7 @@ impl Views {
         ordered
     }
 
-    /// A view that reads one of these, and is not among them.
+    /// Returns a view outside `ids` that reads a view in `ids`.
     fn dependent(&self, ids: &BTreeSet<ViewId>) -> Option<&Arc<View>> {
         self.iter()
             .find(|view| !ids.contains(&view.id) && view.input_views().any(|input| ids.contains(&input)))
@@ -148,7 +149,7 @@ impl Views {
         Ok(views)
     }
 
-    /// A change that fails has no effect.
+    /// Applies a change. A change that fails has no effect.
     pub(crate) fn apply(&mut self, change: &Change) -> Result<()> {
         match change {
             Change::CreateSchema { name, owner } => {
@@ -192,7 +193,8 @@ impl Views {
                 } else if let Ok(View { body: Body::Table(table), .. }) = self.edit(*id) {
                     table.topic_id.get_or_insert_with(|| ids.output.clone());
                 } else {
-                    // It was dropped meanwhile, and a new view may have taken over its empty topic.
+                    // The view was dropped meanwhile. The topic is not marked for deletion if a new view has taken it
+                    // over.
                     let output = (!self.writes(topic)).then(|| ids.output.clone());
                     let known = self.dropped.entry(*id).or_default();
                     *known = known.take().or(output);
@@ -228,10 +230,10 @@ impl Views {
     }
 
     fn insert(&mut self, view: View) -> Result<()> {
-        let above = self.with_dependents([view.id].into());
+        let dependents = self.with_dependents([view.id].into());
         for input in view.input_views() {
             self.get(input)?;
-            if above.contains(&input) {
+            if dependents.contains(&input) {
                 return Err(Error::new("42P17", format!("the view {} would read itself", view.name)));
             }
         }
@@ -242,11 +244,11 @@ impl Views {
     fn replace(&mut self, new: &View) -> Result<()> {
         let old = self.get(new.id)?;
         for (index, column) in old.columns.iter().enumerate() {
-            if !new
+            let is_kept = new
                 .columns
                 .get(index)
-                .is_some_and(|kept| kept.name == column.name && kept.kind.looks_like(&column.kind))
-            {
+                .is_some_and(|kept| kept.name == column.name && kept.kind.looks_like(&column.kind));
+            if !is_kept {
                 return Err(Error::new(
                     "42P16",
                     format!(
@@ -256,6 +258,7 @@ impl Views {
                 ));
             }
         }
+
         let View { sql, time_zone, columns, inputs, mut body, .. } = new.clone();
         if let (Body::Materialized(body), Some(earlier)) = (&mut body, old.materialized()) {
             self.check_topic_suits(old, new)?;
@@ -268,13 +271,15 @@ impl Views {
         self.insert(View { sql, time_zone, columns, inputs, body, ..(**old).clone() })
     }
 
-    /// Fails unless the topic of a materialized view can take the rows of a new query, and the plans above it can read them.
+    /// Fails unless the topic of a materialized view can take the rows of a new query, and the views that read the
+    /// topic can still read them.
     fn check_topic_suits(&self, old: &View, new: &View) -> Result<()> {
         if old.only_appends() || new.only_appends() {
             let message = "a materialized view cannot be replaced if its old or its new query only appends, because such a topic \
                            cannot take rows back: drop it and create it again";
             return Err(Error::new("0A000", message));
         }
+
         let has_same_types = old.columns.iter().zip(&new.columns).all(|(old, new)| old.kind == new.kind);
         let reader = self.materialized().find(|(view, _)| view.input_views().any(|input| input == old.id));
         match reader {
@@ -305,7 +310,8 @@ impl Views {
         Ok(())
     }
 
-    /// What a new statement of either dialect must not cause. A stored one may have: servers before 1.1 know of no views.
+    /// Returns the conflicts between the views and ksqlDB's sources. A new statement of either dialect must not cause
+    /// one. A stored statement may have, because servers before 1.1 know of no views.
     pub(crate) fn conflicts(&self, catalog: &Catalog) -> BTreeSet<String> {
         let is_taken = |name: &str| catalog.sources.contains_key(name);
         let names: BTreeSet<String> =

@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 
 const ROWS: u8 = b'c';
 
+/// Evaluates the bound at a time of the clock, which is in milliseconds.
 fn bound_at(context: &Context<'_>, clock: i64) -> Result<Value> {
     let mut results = context.evaluator().evaluate(&[&[Value::Bigint(clock.saturating_mul(1000))]]);
     let values = results.pop().expect("there is a result for the row");
@@ -28,6 +29,7 @@ fn is_after(clock: &Clock, value: &Value, bound: &Value) -> Option<bool> {
     is_known.then(|| if clock.includes_equal { value >= bound } else { value > bound })
 }
 
+/// Whether a later time can give a row another result. Only then is the row stored.
 fn can_change(clock: &Clock, value: &Value, result: Option<bool>) -> bool {
     let has_settled = clock.only_rises && result == Some(false);
     !value.is_null() && !has_settled
@@ -53,15 +55,19 @@ pub(super) fn apply(context: &mut Context<'_>, clock: &Clock, deltas: Vec<Delta>
     Ok(())
 }
 
+/// Replaces the rows whose result differs between `last_clock` and the current clock.
 pub(super) fn advance(context: &mut Context<'_>, clock: &Clock, last_clock: i64) -> Result<()> {
     let old = bound_at(context, last_clock)?;
     let new = bound_at(context, context.clock)?;
     if old == new {
         return Ok(());
     }
-    // Without a bound, the result of every row is null.
+
+    // Only the rows between the two bounds can change. If either bound is null, all rows are visited, because a null
+    // bound makes every result null.
     let passed = (!old.is_null() && !new.is_null()).then(|| [(&old).min(&new), (&old).max(&new)]);
     let [first, last] = [0, 1].map(|end| state::key(context.id, ROWS, passed.map(|bounds| bounds[end])));
+
     let mut cursor = Cursor::new(first, state::after(&last));
     while let Some((key, entry)) = cursor.next(context.store)? {
         let row = state::decode(&key[number(&entry, 1) as usize..])?;

@@ -1,4 +1,4 @@
-//! What CREATE tells about the state and the work that a view will need.
+//! The notices with which CREATE reports the state and the work that a view will need.
 
 use std::collections::BTreeSet;
 
@@ -16,11 +16,13 @@ fn keeps_values(plan: &Plan, operator: &Operator, function: &Aggregate) -> bool 
     }
 }
 
-/// What a plan keeps for as long as its view exists, although its input only grows.
+/// Describes the state of a plan that grows without limit, because it is kept for the rows of a stream and never
+/// expires.
 fn growing_state(plan: &Plan) -> BTreeSet<&'static str> {
     let mut parts = BTreeSet::new();
     // Whether the rows of each operator come from a stream, and do not expire.
     let mut grows: Vec<bool> = Vec::new();
+
     for operator in &plan.operators {
         let mut inputs = operator.inputs.iter().enumerate();
         let keeps_growing_input =
@@ -30,6 +32,7 @@ fn growing_state(plan: &Plan) -> BTreeSet<&'static str> {
             Step::Recent { .. } | Step::Aggregate(_) | Step::TopN(_) => false,
             _ => operator.inputs.iter().any(|input| grows[*input]),
         });
+
         parts.extend(match &operator.step {
             _ if !keeps_growing_input => None,
             Step::Join(_) => Some("each joined row of a stream"),
@@ -50,11 +53,12 @@ fn growing_state(plan: &Plan) -> BTreeSet<&'static str> {
     parts
 }
 
-/// What one change can cost, if that is far more than its own rows.
+/// Describes what a single change can make a plan read and rewrite, where that is far more than the changed rows.
 fn costly_changes(plan: &Plan) -> BTreeSet<&'static str> {
     let mut parts = BTreeSet::new();
     // Whether each operator has one row, or only constant ones.
     let mut is_small: Vec<bool> = Vec::new();
+
     for operator in &plan.operators {
         let mut small_inputs = operator.inputs.iter().map(|input| is_small[*input]);
         parts.extend(match &operator.step {
@@ -72,6 +76,7 @@ fn costly_changes(plan: &Plan) -> BTreeSet<&'static str> {
             }
             _ => None,
         });
+
         is_small.push(match &operator.step {
             Step::Scan { .. } => false,
             Step::Aggregate(calls) if calls.len() == operator.types.len() => true,
@@ -82,7 +87,7 @@ fn costly_changes(plan: &Plan) -> BTreeSet<&'static str> {
     parts
 }
 
-/// The columns from which it takes the times of its streams.
+/// Returns the columns from which a plan takes the event times of its streams.
 fn event_times(plan: &Plan) -> BTreeSet<&str> {
     let mut names = BTreeSet::new();
     for operator in &plan.operators {
@@ -107,13 +112,15 @@ pub(crate) fn notices(plan: &Plan) -> impl Iterator<Item = String> {
     all.into_iter().flatten()
 }
 
-/// Tells whether the key of a view serves as an index.
+/// Returns the notice for CREATE INDEX, which builds nothing. The notice says whether the view's key serves as that
+/// index.
 pub(crate) fn index_notice(view: &View, index: &Index) -> standard_sql::Result<String> {
     if let Some(name) =
         index.columns.iter().find(|name| view.columns.iter().all(|column| column.name != **name))
     {
         return Err(Error::new("42703", format!("column \"{name}\" of {} does not exist", view.name)));
     }
+
     let name = &view.name;
     if view.own_topic().is_none() {
         return not_built(index, format!("{name} is a plain view, so each query computes it"));
@@ -121,6 +128,7 @@ pub(crate) fn index_notice(view: &View, index: &Index) -> standard_sql::Result<S
     let Some(key) = view.key().filter(|_| !view.only_appends()) else {
         return not_built(index, format!("{name} has no key, so each query scans it"));
     };
+
     let key = Vec::from_iter(key.iter().map(|column| view.columns[*column].name.clone()));
     let listed = key.join(", ");
     if index.columns.is_empty() || key.iter().all(|column| index.columns.contains(column)) {

@@ -21,9 +21,11 @@ use crate::standard::errors::from_analytics;
 
 pub(super) const BATCH_ROWS: usize = 1024;
 pub(super) const BATCH_BYTES: usize = 4 << 20;
-/// An operator that reads whole groups collects its changes up to this size. The other aggregates of a view share as much.
+/// An operator that reads whole groups collects its changes up to this size. The other aggregates of a view share the
+/// same amount.
 const DEFERRED_BYTES_MAX: usize = 16 << 20;
-/// More would save few updates of the first rows, and no longer fit into the CPU's cache.
+/// How many bytes of changes a top-N operator collects. More would save few updates of the first rows, and no longer
+/// fit into the CPU's cache.
 const TOP_N_DEFERRED_BYTES: usize = 512 << 10;
 
 /// Adds copies of a row, or retracts them if the count is negative.
@@ -31,18 +33,19 @@ const TOP_N_DEFERRED_BYTES: usize = 512 << 10;
 pub(super) struct Delta {
     pub(super) row: Vec<Value>,
     pub(super) count: i64,
-    /// The key of the table's row that it comes from, between a scan and the joins that refer to that.
+    /// The key of the table row that this change comes from. It is set between a scan and the joins that refer to the
+    /// scan's rows.
     pub(super) table_key: Option<Bytes>,
 }
 
 struct Node {
     operator: Operator,
     evaluator: Evaluator,
-    /// The operators that read it, and as which of their inputs.
+    /// The operators that read this one, each with the index of the input that this one is for them.
     readers: Vec<(usize, usize)>,
-    /// Whether a join refers to its rows.
+    /// Whether a join refers to this operator's stored rows, instead of storing copies.
     is_referred_to: bool,
-    /// How many bytes of changes it collects before it applies them, if any.
+    /// How many bytes of changes the operator collects before it applies them, or `None` if it applies them at once.
     deferred_bytes_max: Option<usize>,
 }
 
@@ -61,10 +64,10 @@ pub(crate) struct Dataflow {
 
 struct Graph {
     nodes: Vec<Node>,
-    /// For each operator.
+    /// The deferred changes of each operator.
     deferred: Vec<Deferred>,
     output: Output,
-    /// In milliseconds since the epoch. It never goes back.
+    /// The view's time, in milliseconds since the epoch. The clock never goes back.
     clock: i64,
 }
 
@@ -73,7 +76,7 @@ pub(super) struct Context<'a> {
     pub(super) id: usize,
     pub(super) store: &'a mut dyn Store,
     pub(super) clock: i64,
-    /// That of the records that are being read, if their stream has an event time.
+    /// The partition of the records that are being read, if their stream has an event time.
     pub(super) partition: Option<i32>,
     nodes: &'a [Node],
     deferred: &'a mut [Deferred],
@@ -82,7 +85,7 @@ pub(super) struct Context<'a> {
     emitted_bytes: usize,
 }
 
-/// Whether a change costs it as much as many changes of the same group do.
+/// Whether one change costs an operator as much as many changes of the same group do.
 fn reads_whole_groups(step: &Step) -> bool {
     match step {
         Step::Aggregate(calls) => calls.iter().any(|call| matches!(call.function, Aggregate::List(_))),
@@ -90,7 +93,8 @@ fn reads_whole_groups(step: &Step) -> bool {
     }
 }
 
-/// The more changes such an operator applies at once, the fewer results it stores and passes on.
+/// Returns how many bytes of changes an operator collects before it applies them. The more changes it applies at once,
+/// the fewer results it stores and passes on.
 fn deferred_bytes_max(step: &Step, aggregates: usize) -> Option<usize> {
     match step {
         _ if reads_whole_groups(step) => Some(DEFERRED_BYTES_MAX),
@@ -101,7 +105,7 @@ fn deferred_bytes_max(step: &Step, aggregates: usize) -> Option<usize> {
 }
 
 impl Graph {
-    /// Lets an operator emit changes, and passes them through all above it.
+    /// Lets an operator emit changes, and passes them through all operators downstream.
     fn run(
         &mut self,
         id: usize,
@@ -142,7 +146,7 @@ impl Graph {
 }
 
 impl Dataflow {
-    /// `feeds` are those of the view's inputs, and `clock` is the one that was committed with its state.
+    /// `feeds` are the view's inputs, and `clock` is the time that was committed with the view's state.
     pub(crate) fn new(view: &View, plan: &Plan, feeds: &[Feed], clock: i64) -> Result<Self> {
         if plan.version > Plan::VERSION {
             return Err(Error::statement(format!(
@@ -150,6 +154,7 @@ impl Dataflow {
                 plan.version
             )));
         }
+
         let aggregates =
             plan.operators.iter().filter(|operator| matches!(operator.step, Step::Aggregate(_))).count();
         let mut nodes: Vec<Node> = Vec::new();
@@ -172,6 +177,7 @@ impl Dataflow {
                 deferred_bytes_max: deferred_bytes_max(&operator.step, aggregates),
             });
         }
+
         let deferred = nodes.iter().map(|_| Deferred::default()).collect();
         let graph = Graph { nodes, deferred, output: Output::new(view, plan), clock };
         Ok(Self { graph, readers, lateness_micros: plan.lateness_micros })
@@ -196,7 +202,7 @@ impl Dataflow {
         Ok(())
     }
 
-    /// Processes records of one topic, which has so many partitions.
+    /// Processes records of one topic. `partitions` is the topic's number of partitions.
     pub(crate) fn apply(
         &mut self,
         store: &mut dyn Store,
@@ -206,6 +212,7 @@ impl Dataflow {
         let Some(first) = records.first() else { return Ok(()) };
         for reader in self.readers.iter_mut().filter(|reader| *reader.topic == *first.topic) {
             let has_event_time = self.graph.watermark_of(reader.operator).is_some();
+            // Event times are tracked per partition, so each run must then be of one partition.
             for run in records.chunk_by(|a, b| !has_event_time || a.partition == b.partition) {
                 self.graph.run(reader.operator, store, |context| {
                     context.partition = has_event_time.then_some(run[0].partition.0);
@@ -220,7 +227,7 @@ impl Dataflow {
     pub(crate) fn advance_clock(&mut self, store: &mut dyn Store, now: i64) -> Result<()> {
         let before = self.graph.clock;
         self.graph.clock = before.max(now);
-        // From the top, so that no operator gets a change while it still holds expired rows.
+        // Downstream operators go first, so that no operator gets a change while it still holds expired rows.
         for id in (0..self.graph.nodes.len()).rev() {
             self.graph.run(id, store, |context| match &context.operator().step {
                 Step::Recent { offset_micros, .. } => recent::expire(context, *offset_micros, before),
@@ -231,8 +238,8 @@ impl Dataflow {
         Ok(())
     }
 
-    /// Moves the watermark, and forgets or releases the rows that it has passed. `activities` gives that of each partition of a topic.
-    /// Returns whether it has moved.
+    /// Advances the watermark, and forgets or releases the rows that it has passed. `activities` returns the activity
+    /// of each partition of a topic. Returns whether the watermark has moved.
     pub(crate) fn advance_watermark(
         &mut self,
         store: &mut dyn Store,
@@ -246,9 +253,12 @@ impl Dataflow {
                 partitions.push((activity, watermark::latest_time(store, operator, partition)?));
             }
         }
+
         let old = watermark::current(store)?;
         let new = watermark::reached_time(&partitions).map(|time| time.saturating_sub(lateness_micros));
         let Some(new) = new.filter(|new| *new > old) else { return Ok(false) };
+
+        // Deferred changes are applied first, because the state that they update may be about to expire.
         self.graph.apply_deferred(store)?;
         watermark::set(store, new)?;
         for id in 0..self.graph.nodes.len() {
@@ -308,13 +318,15 @@ impl<'a> Context<'a> {
             for value in self.expiry_time(0, &delta.row).into_iter().chain(values) {
                 sort_key::put(&mut prefix, value);
             }
+
             match partitions.get_mut(&prefix) {
                 Some(partition) => partition.push(delta),
                 None => drop(partitions.insert(prefix.clone(), vec![delta])),
             }
         }
+
         let mut partitions = Vec::from_iter(partitions);
-        partitions.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        partitions.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
         partitions
     }
 
@@ -324,7 +336,8 @@ impl<'a> Context<'a> {
         self.store.delete_range(from, to)
     }
 
-    /// Like [`Self::forget_section`], for counted entries whose keys are a time and a row. It emits the rows with this sign.
+    /// Like [`Self::forget_section`], for counted entries whose keys are a time and a row. Each row is emitted with
+    /// its count times `sign`.
     pub(super) fn emit_and_delete(&mut self, section: u8, times: &Range<Value>, sign: i64) -> Result<()> {
         let [from, to] = [&times.start, &times.end].map(|time| state::key(self.id, section, [time]));
         let row_start = from.len();
@@ -336,6 +349,7 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
+    /// Lets the operator forget or release the rows whose times the watermark has just passed.
     fn expire(&mut self, old_watermark: i64, watermark: i64) -> Result<()> {
         for (side, expiry) in self.operator().expiries.iter().enumerate() {
             let Some(expiry) = expiry else { continue };
@@ -367,13 +381,13 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Leaves a row out. Errors that cannot be retracted share one entry.
+    /// Records the error of a row that is left out of the result. Errors that can never be retracted share one entry.
     pub(super) fn fail(&mut self, row: &[Value], count: i64, message: String) -> Result<()> {
         let row = if self.operator().only_appends { &[] } else { row };
         errors::add(self.store, self.id, row, count, message)
     }
 
-    /// Returns the operator's expressions for each row, or `None` if that has failed.
+    /// Returns the values of the operator's expressions for each row, or `None` for a row on which they fail.
     fn evaluate(&mut self, deltas: &[Delta]) -> Result<Vec<Option<Vec<Value>>>> {
         let rows: Vec<&[Value]> = deltas.iter().map(|delta| &delta.row[..]).collect();
         let results = self.evaluator().evaluate(&rows).into_iter().zip(deltas);
@@ -384,7 +398,7 @@ impl<'a> Context<'a> {
         checked.collect()
     }
 
-    /// Replaces each row with the operator's expressions. It leaves out those for which that fails.
+    /// Replaces each row with the values of the operator's expressions, and leaves out the rows on which they fail.
     fn project(&mut self, mut deltas: Vec<Delta>) -> Result<Vec<Delta>> {
         if self.evaluator().replace(deltas.iter_mut().map(|delta| &mut delta.row)).is_ok() {
             return Ok(deltas);
@@ -405,9 +419,9 @@ impl<'a> Context<'a> {
             .collect())
     }
 
-    /// Passes what it has emitted through the operators above it.
+    /// Passes the changes that this operator has emitted through the operators downstream.
     pub(super) fn pass_on(&mut self) -> Result<()> {
-        // One record can yield any number of rows.
+        // One record can yield any number of rows, so the task must be interruptible here.
         formats::interruption::poll();
         let deltas = std::mem::take(&mut self.emitted);
         self.emitted_bytes = 0;
@@ -421,6 +435,7 @@ impl<'a> Context<'a> {
         self.pass_to(*last, deltas)
     }
 
+    /// Passes changes to one input of an operator, which applies them or defers them.
     fn pass_to(&mut self, (id, side): (usize, usize), mut deltas: Vec<Delta>) -> Result<()> {
         if let Some(bytes_max) = self.nodes[id].deferred_bytes_max {
             let deferred = &mut self.deferred[id];
@@ -432,6 +447,7 @@ impl<'a> Context<'a> {
             }
             deltas = std::mem::take(deferred).deltas;
         }
+
         let mut reader = Context {
             id,
             store: self.store,

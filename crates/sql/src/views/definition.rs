@@ -12,7 +12,8 @@ use crate::ksql::catalog::Source;
 use crate::ksql::engine::Owner;
 use crate::syntax::statement::Kind;
 
-/// Stays the same through RENAME and OR REPLACE. It is random, because a transaction needs it before it has an offset.
+/// The id of a view, which stays the same through RENAME and OR REPLACE. The id is random, because a transaction needs
+/// it before it has an offset in the command topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ViewId(pub(crate) u64);
 
@@ -26,16 +27,17 @@ impl fmt::Display for ViewId {
 pub(crate) struct View {
     pub(crate) id: ViewId,
     pub(crate) name: Name,
-    /// Its SELECT.
+    /// The text of the view's SELECT.
     pub(crate) sql: String,
-    /// That of its creator, unless it was UTC.
+    /// The time zone of the session that created the view, unless that was UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) time_zone: Option<String>,
     pub(crate) columns: Vec<TypedColumn>,
     pub(crate) owner: Option<Owner>,
     pub(crate) comment: Option<String>,
     pub(crate) column_comments: BTreeMap<String, String>,
-    /// What it reads. A materialized view reads no plain one: it has a copy in its plan.
+    /// What the view reads. A materialized view has no plain view here, because its plan contains a copy of that
+    /// view's query.
     pub(crate) inputs: Vec<Input>,
     pub(crate) body: Body,
 }
@@ -43,7 +45,7 @@ pub(crate) struct View {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Input {
     Source(Box<StoredSource>),
-    /// With the number of columns that it had. OR REPLACE can add more.
+    /// A view, with the number of columns that it had when its reader was created. OR REPLACE can add more.
     View {
         id: ViewId,
         columns: usize,
@@ -52,33 +54,33 @@ pub(crate) enum Input {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// With the name that its text has for each input.
+    /// A plain view, with the name that its text has for each input.
     Plain(Vec<Name>),
     Materialized(Materialized),
-    /// A table of standard SQL. It is read like a materialized view, and statements write it.
+    /// A table of standard SQL, which is read like a materialized view and written by statements.
     Table(Table),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Table {
     pub(crate) topic: String,
-    /// `None` until its topic has been created.
+    /// `None` until the table's topic has been created.
     pub(crate) topic_id: Option<String>,
-    /// The columns of its primary key. Without one, rows are only appended.
+    /// The columns of the primary key. Without a key, rows are only appended.
     pub(crate) key: Option<Vec<usize>>,
-    /// One for each column.
+    /// The rule of each column.
     pub(crate) rules: Vec<ColumnRule>,
 }
 
 /// How a statement's value becomes that of a table's column.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ColumnRule {
-    /// The types that it is cast to, in turn.
+    /// The types that the value is cast to, in turn.
     pub(crate) casts: Vec<String>,
-    /// An expression.
+    /// The SQL text of the DEFAULT expression.
     pub(crate) default: Option<String>,
     pub(crate) is_required: bool,
-    /// In characters. A cast would cut a longer text.
+    /// The longest allowed text, in characters. This is checked separately, because a cast would cut a longer text.
     pub(crate) length_max: Option<usize>,
 }
 
@@ -109,21 +111,22 @@ impl Table {
 pub(crate) struct Materialized {
     pub(crate) plan: Plan,
     pub(crate) topic: String,
-    /// `None` until its topics have been created.
+    /// `None` until the view's topics have been created.
     pub(crate) topic_ids: Option<TopicIds>,
-    /// The names and queries of the plain views in its plan.
+    /// The names and queries of the plain views that were copied into the plan.
     pub(crate) copied: Vec<(Name, String)>,
-    /// Whether it can be read while rows have errors.
+    /// Whether the view can be read while rows have errors.
     pub(crate) skips_errors: bool,
-    /// How often RESUME has accepted a gap in its input, or OR REPLACE has started it again.
+    /// How often RESUME has accepted a gap in the view's input, or OR REPLACE has started the view again.
     pub(crate) resumes: u32,
-    /// How often OR REPLACE has given it another query.
+    /// How often OR REPLACE has given the view another query.
     #[serde(default)]
     pub(crate) replacements: u32,
-    /// Whether its records have a [`TypeHeader`](super::TypeHeader). Those of a view of 1.1 keep the types that its sinks have inferred.
+    /// Whether the view's records have a [`TypeHeader`](super::TypeHeader). A view that 1.1 created has none, so that
+    /// its sinks keep the types that they have inferred.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) writes_types: bool,
-    /// How many offsets of each input topic had been deleted when it got its query, if any.
+    /// How many offsets of each input topic had been deleted when the view got its query, if any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) deleted_offsets: BTreeMap<String, i64>,
 }
@@ -140,12 +143,12 @@ impl View {
         legal_topic(&format!("view.{}.{}", name.schema, name.name))
     }
 
-    /// The topic whose ACLs decide who may change it. That of a plain view does not exist.
+    /// The topic whose ACLs decide who may change the view. For a plain view, no topic of this name exists.
     pub(crate) fn topic(&self) -> String {
         self.own_topic().map_or_else(|| Self::default_topic(&self.name), str::to_owned)
     }
 
-    /// The topic with its rows.
+    /// The topic that holds the rows of a table or a materialized view.
     pub(crate) fn own_topic(&self) -> Option<&str> {
         match &self.body {
             Body::Plain(_) => None,
@@ -153,7 +156,7 @@ impl View {
         }
     }
 
-    /// The id of that topic, once it has been created.
+    /// The id of [`Self::own_topic`], once that has been created.
     pub(crate) fn topic_id(&self) -> Option<&str> {
         match &self.body {
             Body::Plain(_) => None,
@@ -162,7 +165,7 @@ impl View {
         }
     }
 
-    /// The columns in the keys of that topic.
+    /// The columns that form the record keys of [`Self::own_topic`].
     pub(crate) fn key(&self) -> Option<&[usize]> {
         match &self.body {
             Body::Plain(_) => None,
@@ -199,7 +202,8 @@ impl View {
             .filter_map(|input| if let Input::Source(source) = input { Some(&**source) } else { None })
     }
 
-    /// The topic of a materialized view or a table, for scans and table shards. Its id is negative, unlike those of statements.
+    /// Returns the topic of a materialized view or a table as a source, for scans and table shards. The source's id is
+    /// negative, so that it differs from the ids that statements give.
     pub(crate) fn as_source(&self) -> Option<Source> {
         Some(Source {
             id: self.id.0 as i64 | i64::MIN,

@@ -1,4 +1,5 @@
-//! The rows that a view has left out. They are counted with their signs, so retracting a row clears its error.
+//! The errors of the rows that a view has left out. Errors are counted with the signs of their rows, so retracting a
+//! row clears its error.
 //!
 //! ```text
 //! view E                       → the number of all
@@ -24,7 +25,7 @@ pub(super) fn add(
     store.count(state::key(VIEW, b'E', []), count, Value::Null).map(drop)
 }
 
-/// Returns their number, and the message of one.
+/// Returns the number of rows with errors, and the message of one such row.
 pub(crate) fn summary(store: &dyn Store) -> Result<(i64, Option<String>)> {
     let count = state::number(&store.read(&state::key(VIEW, b'E', []))?, 0);
     if count == 0 {

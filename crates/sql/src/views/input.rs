@@ -25,14 +25,15 @@ use crate::syntax::statement::Kind;
 #[derive(Clone)]
 pub(crate) struct Feed {
     pub(crate) source: Arc<Source>,
-    /// Those of the view that writes the topic, if the input is one.
+    /// The columns of the view that writes the topic, if the input is a view.
     pub(crate) view_columns: Option<Vec<TypedColumn>>,
-    /// The table as it was at CREATE, if the input is a captured one.
+    /// The table as it was at CREATE, if the input is a captured table.
     pub(crate) captured: Option<Captured>,
 }
 
+/// How the values of an input become rows.
 enum Rows {
-    /// With the slot of each column.
+    /// A source of ksqlDB's dialect or a topic, with the slot of each scanned column in the decoded row.
     Source(Box<Decoder>, Vec<usize>),
     View(Vec<TypedColumn>),
     Capture(EventReader),
@@ -43,7 +44,7 @@ pub(super) struct Reader {
     pub(super) topic: String,
     source: Arc<Source>,
     rows: Rows,
-    /// Those of a table.
+    /// The serde of the keys, if the input is a table.
     keys: Option<SerdeRef<Key>>,
     change_events: Option<Box<dyn Codec>>,
 }
@@ -71,6 +72,7 @@ impl Reader {
             let used = names.iter().map(|name| columns.iter().find(|column| column.name == *name).cloned());
             used.collect::<Option<Vec<_>>>().ok_or_else(missing)
         };
+
         let rows = match (view_columns, captured) {
             (Some(columns), _) => Rows::View(used(columns)?),
             (None, Some(table)) => {
@@ -87,6 +89,7 @@ impl Reader {
                 Rows::Source(Box::new(Decoder::for_view(&scan, standard_sql::exact_timestamp)?), slots)
             }
         };
+
         let keys = (source.kind == Kind::Table).then(|| key_serde(source, None)).transpose()?;
         let change_events = source.change_event_codec()?;
         Ok(Self { operator, topic: source.topic.clone(), source: source.clone(), rows, keys, change_events })
@@ -115,6 +118,7 @@ impl Reader {
         let Some(value) = record.value.as_ref().filter(|value| !is_delete(value)) else {
             return Content::Tombstone { read_at: context.clock };
         };
+
         let (decoder, slots) = match &mut self.rows {
             Rows::Source(decoder, slots) => (decoder, slots),
             Rows::View(columns) => {
@@ -134,6 +138,7 @@ impl Reader {
                 };
             }
         };
+
         let headers: Vec<_> = record.headers.iter().collect();
         let place = Place {
             timestamp: record.timestamp,
@@ -176,6 +181,7 @@ impl Reader {
                 self.topic
             ));
         }
+
         let content = self.decode(context, record);
         let Some(keys) = &self.keys else { return content.emit(context, None, 1) };
         let Some(raw) = &record.key else {
@@ -185,14 +191,17 @@ impl Reader {
             ));
             return Ok(());
         };
+
         let header = Part::Key.consumed_header(&record.headers);
         let key = match keys.deserialize_with_schema_id(&self.topic, raw, header.as_deref()) {
             Ok(key) => key.columns,
-            // It is longer than any readable key. A tombstone with the same bytes clears its error.
+            // An unreadable key is replaced by one that is longer than any readable key, so a tombstone with the same
+            // bytes still clears its error.
             Err(_) => {
                 [vec![Value::Null; self.source.schema.keys().len()], vec![Value::Bytes(raw.clone())]].concat()
             }
         };
+
         let is_default_partition = client::producer::partition_of_key(raw, partitions) == record.partition;
         let version = Version {
             timestamp: record.timestamp,

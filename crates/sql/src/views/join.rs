@@ -23,14 +23,15 @@ use crate::error::Result;
 const LEFT: usize = 0;
 const SECTIONS: [u8; 2] = *b"lr";
 const TIME_SECTIONS: [u8; 2] = *b"LR";
-/// The sort key of a time.
+/// The length of a time's sort key.
 const TIME_BYTES: usize = 9;
 
 /// Work that waits until the condition has been evaluated for a batch of pairs.
 enum Pending {
     /// The next pair: a change by `count`, and a row of the other side.
     Pair { count: i64, other_key: Bytes, other_count: i64 },
-    /// A change whose pairs all come before it. Without a key it can never match, and is not stored.
+    /// A change whose pairs all come before this entry. `key` is where the changed row is stored, or `None` if the row
+    /// can never match or has been stored already.
     End { delta: Delta, key: Option<Vec<u8>> },
 }
 
@@ -51,7 +52,7 @@ struct Joiner<'a, 'b> {
     pending: Vec<Pending>,
     pairs: Vec<Delta>,
     pair_bytes: usize,
-    /// Those of the current change so far.
+    /// The number of matches that the current change has had so far.
     matches: i64,
 }
 
@@ -95,11 +96,17 @@ pub(super) fn forget(context: &mut Context<'_>, side: usize, times: &Range<Value
 /// Appends what the join keeps of a row.
 fn put_row(key: &mut Vec<u8>, delta: &Delta, reference: Option<&Reference>) {
     let Some(reference) = reference else {
-        return delta.row.iter().for_each(|value| codec::put(key, value));
+        for value in &delta.row {
+            codec::put(key, value);
+        }
+        return;
     };
+
     let table_key = delta.table_key.clone().expect("filters and projections pass the key on");
     let computed = delta.row.iter().zip(&reference.columns).filter(|(_, copied)| copied.is_none());
-    computed.for_each(|(value, _)| codec::put(key, value));
+    for (value, _) in computed {
+        codec::put(key, value);
+    }
     codec::put(key, &Value::Bytes(table_key));
 }
 
@@ -131,7 +138,7 @@ impl Joiner<'_, '_> {
         }
     }
 
-    /// Emits what a row of such a side contributes apart from its pairs.
+    /// Emits what a row contributes apart from its pairs, on a side for which [`Self::counts_matches`] holds.
     fn emit_single(&mut self, side: usize, row: &[Value], is_matched: bool, count: i64) -> Result<()> {
         let row = match (self.join.kind, is_matched) {
             (JoinKind::Mark, _) => [row, &[Value::Boolean(is_matched)]].concat(),
@@ -144,23 +151,27 @@ impl Joiner<'_, '_> {
         self.context.emit(row, count)
     }
 
+    /// Pairs a change with the rows of the other side, and queues it to be stored.
     fn add(&mut self, mut delta: Delta) -> Result<()> {
         let values = self.join.keys[self.side].iter().map(|column| &delta.row[*column]);
-        // The time is a key or is compared, so a null in it matches nothing either.
+        // The time is a join key or is compared in the condition, so a null time matches nothing either.
         let time = self.context.expiry_time(self.side, &delta.row);
         if !self.join.matches_nulls && values.clone().any(Value::is_null) || time.is_some_and(Value::is_null)
         {
             self.pending.push(Pending::End { delta, key: None });
             return Ok(());
         }
+
         let prefix = state::key(self.context.id, SECTIONS[1 - self.side], values.clone());
         if let Some(second) = time.and_then(second_of) {
             let entry = state::key(self.context.id, TIME_SECTIONS[self.side], [&second]);
             self.context.store.write([&entry, &prefix[KEY_HEADER_BYTES..]].concat(), &[Value::Integer(1)])?;
         }
+
         let mut key = state::key(self.context.id, SECTIONS[self.side], values.chain(time));
         put_row(&mut key, &delta, self.context.operator().reference(self.side));
         let mut key = Some(key);
+
         // For EXISTS, equal right rows count once, so only the first and the last of them visit the left rows.
         if let Some(key) = key.take_if(|_| !self.join.kind.returns_pairs() && self.side != LEFT) {
             let before = self.context.store.count(key, delta.count, Value::Null)?;
@@ -169,6 +180,7 @@ impl Joiner<'_, '_> {
                 return Ok(());
             }
         }
+
         if let Some(partner) = self.sole_partners.get(&prefix).cloned() {
             if let Some(partner) = partner {
                 self.pair(&delta, &partner)?;
@@ -186,6 +198,7 @@ impl Joiner<'_, '_> {
         let row_start = prefix.len() + if has_times { TIME_BYTES } else { 0 };
         let mut last = None;
         let mut is_cacheable = true;
+
         while let Some((key, entry)) = cursor.next(self.context.store)? {
             let row = decode_row(self.context, 1 - self.side, &key[row_start..])?;
             is_cacheable = last.is_none() && memory_size(&row) <= BATCH_BYTES / BATCH_ROWS;
@@ -195,6 +208,7 @@ impl Joiner<'_, '_> {
             self.pair(delta, &partner)?;
             last = Some(partner);
         }
+
         if is_cacheable {
             self.sole_partners.insert(prefix, last.map(Rc::new));
         }
@@ -215,12 +229,14 @@ impl Joiner<'_, '_> {
         if self.pairs.len() >= BATCH_ROWS || self.pair_bytes >= BATCH_BYTES { self.settle() } else { Ok(()) }
     }
 
+    /// Evaluates the join's condition for the collected pairs, and then does the pending work in order.
     fn settle(&mut self) -> Result<()> {
         let pairs = std::mem::take(&mut self.pairs);
         self.pair_bytes = 0;
         let holds =
             if self.join.condition.is_some() { self.context.test(&pairs)? } else { vec![true; pairs.len()] };
         let mut pairs = pairs.into_iter().zip(holds);
+
         for pending in std::mem::take(&mut self.pending) {
             match pending {
                 Pending::Pair { count, other_key, other_count } => {
@@ -249,12 +265,14 @@ impl Joiner<'_, '_> {
         if self.join.kind.returns_pairs() { self.context.emit(pair.row, pair.count) } else { Ok(()) }
     }
 
-    /// A row of the other side gains `count` matches.
+    /// Handles a pair that meets the condition. The row of the other side gains `count` matches, which can change its
+    /// unpaired result.
     fn on_match(&mut self, pair: Delta, count: i64, other_key: &[u8]) -> Result<()> {
         let other = 1 - self.side;
         if !self.counts_matches(other) {
             return self.emit_pair(pair);
         }
+
         let entry = self.context.store.read(other_key)?;
         let copies = number(&entry, 0);
         let was_matched = number(&entry, 1) > 0;
@@ -263,6 +281,7 @@ impl Joiner<'_, '_> {
         if was_matched == (matches > 0) {
             return self.emit_pair(pair);
         }
+
         let (left, right) = pair.row.split_at(self.context.input(LEFT).types.len());
         let row = [left, right][other].to_vec();
         self.emit_single(other, &row, was_matched, -copies)?;

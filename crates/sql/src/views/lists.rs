@@ -12,7 +12,7 @@ use crate::data::sort_key;
 use crate::data::value::{Value, memory_size};
 use crate::error::Result;
 
-/// It decides which groups fail, so it is not configurable.
+/// The largest list of one group. This limit decides which groups fail, so it is not configurable.
 const BYTES_MAX: usize = 16 << 20;
 pub(super) const TOO_LARGE: &str = "a group of array_agg, string_agg or json_agg has more than 16 MiB";
 
@@ -29,7 +29,7 @@ pub(super) fn add(
     store.count(key, count, canonical(&fields[0])).map(drop)
 }
 
-/// Returns `None` if the result is too large.
+/// Returns a group's list, or just one item if the plan needs only that. Returns `None` if the list is too large.
 pub(super) fn read(
     store: &dyn Store,
     list: &List,
@@ -39,6 +39,7 @@ pub(super) fn read(
     let separator_bytes = list.separator.as_ref().map_or(0, String::len);
     let end = state::after(&prefix);
     let mut cursor = Cursor::new(prefix, end);
+
     if let Some(mut skipped) = list.only_item {
         while let Some((_, mut entry)) = cursor.next(store)? {
             let copies = if is_distinct { 1 } else { number(&entry, 0) as usize };
@@ -47,6 +48,7 @@ pub(super) fn read(
         }
         return Ok(Some(Value::Null));
     }
+
     let mut items = Vec::new();
     let mut bytes: usize = 0;
     while let Some((_, mut entry)) = cursor.next(store)? {
@@ -59,6 +61,7 @@ pub(super) fn read(
         }
         items.extend(std::iter::repeat_n(item, copies));
     }
+
     Ok(Some(match &list.separator {
         _ if items.is_empty() => Value::Null,
         Some(separator) => {

@@ -1,4 +1,5 @@
-//! Turns the changes of a result into the records of the view's topic. Those of one key are folded until the next flush.
+//! Turns the changes of a result into the records of the view's topic. The changes of one key are folded until the
+//! next flush.
 //!
 //! ```text
 //! view o | row hash → copies       only if rows are retracted and no columns identify them
@@ -71,6 +72,7 @@ impl Output {
             } else if let Some(key) = key {
                 self.fold(store, key, value, count)?;
             } else {
+                // No columns identify the row, so each copy gets a key from the row's hash and its own number.
                 let hash = state::hash(value.as_bytes());
                 let entry = [&state::key(VIEW, b'o', [])[..], &hash.to_be_bytes()].concat();
                 let before = store.count(entry, count, Value::Null)?;
@@ -87,6 +89,7 @@ impl Output {
         Ok(())
     }
 
+    /// Folds the addition or retraction of a row into the pending update of its key.
     fn fold(&mut self, store: &mut dyn Store, key: String, value: String, count: i64) -> Result<()> {
         let bytes = ENTRY_BYTES + key.len() + 2 * value.len();
         match (self.pending.entry(key), count) {
@@ -109,6 +112,9 @@ impl Output {
         if self.pending_bytes <= PENDING_BYTES_MAX {
             return Ok(());
         }
+
+        // Too much is pending. Values are published now, but tombstones wait in the store, because their keys may get
+        // a row again before the flush.
         for (key, update) in self.take_changes() {
             match (update.before, update.after) {
                 (Some(before), None) => {
@@ -129,7 +135,8 @@ impl Output {
         changed
     }
 
-    /// A value replaces the held tombstone of its key.
+    /// Publishes a value or a tombstone. A value cancels the held tombstone of its key, and is skipped if the topic
+    /// has that value already.
     fn publish(&self, store: &mut dyn Store, key: String, value: Option<String>) -> Result<()> {
         if let Some(value) = value.as_ref().filter(|_| self.holds_tombstones) {
             let published = store.read(&held_key(&key))?;
@@ -150,6 +157,7 @@ impl Output {
         if !std::mem::take(&mut self.holds_tombstones) {
             return Ok(());
         }
+
         let prefix = held_key("");
         let mut cursor = Cursor::new(prefix.clone(), state::after(&prefix));
         while let Some((entry, _)) = cursor.next(store)? {

@@ -41,13 +41,13 @@ use crate::views::{StoredSource, View, ViewId, Views};
 #[derive(Default)]
 pub(crate) struct ViewRuntime {
     supervisor: tokio::sync::Mutex<supervisor::Supervisor>,
-    /// Why a view may not run. Every server finds that out itself.
+    /// The reason why each halted view may not run. Every server determines this for itself.
     halts: Mutex<BTreeMap<ViewId, String>>,
     /// Held while topics are created or deleted.
     topic_changes: tokio::sync::Mutex<()>,
-    /// Writes the tables, one transaction at a time. It is replaced after a failure.
+    /// The producer that writes the tables, one transaction at a time. A failed producer is replaced.
     table_producer: tokio::sync::Mutex<Option<client::TransactionalProducer>>,
-    /// Whether the schemas of each table that it has written are stored.
+    /// Whether the schemas are stored, for each table that this server has written.
     stored_schemas: tokio::sync::Mutex<std::collections::BTreeMap<ViewId, bool>>,
 }
 
@@ -63,7 +63,8 @@ impl Session {
             .is_some_and(|(user, owner)| user.principal == owner.principal)
     }
 
-    /// A view that it does not see is refused like one that does not exist.
+    /// Whether the session may know that a view exists. A view that it may not see is refused like one that does not
+    /// exist.
     pub(crate) fn sees_view(&self, view: &Arc<View>, views: &Views) -> bool {
         if !self.caller.is_restricted() || self.owns_view(view) {
             return true;
@@ -81,7 +82,8 @@ impl Server {
         self.read(|state| state.engine.views.clone())
     }
 
-    /// The consumer group and transactional id of a view. The ids of queries are in upper case, so none has the same.
+    /// The consumer group and transactional id of a view. The ids of ksqlDB's queries are in upper case, so none can
+    /// have the same.
     fn view_application(&self, id: ViewId) -> String {
         internal_topics::application(&self.0.options.service_id, &format!("view_{id}"))
     }

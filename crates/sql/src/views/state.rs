@@ -15,11 +15,11 @@ use crate::error::{Error, Result};
 
 /// The operator of the entries that belong to the whole view.
 pub(crate) const VIEW: usize = u16::MAX as usize;
-/// An operator and a section.
+/// The length of the operator and the section at the start of each key.
 pub(super) const KEY_HEADER_BYTES: usize = 3;
 const PAGE_ENTRIES: usize = 1024;
 
-/// For the maps that each row passes through.
+/// A map with a fast hasher, for the maps that each row passes through.
 pub(crate) type FastMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
 /// Where a view keeps its state and sends its results. Both must be committed together.
@@ -33,7 +33,7 @@ pub(crate) trait Store {
     fn publish(&mut self, key: Option<String>, value: Option<String>) -> Result<()>;
 }
 
-/// Stops the view.
+/// Returns the error for state that contradicts itself. The error stops the view.
 pub(crate) fn inconsistent(what: impl std::fmt::Display) -> Error {
     Error::statement(format!("Its state is inconsistent ({what}). Drop it and create it again."))
 }
@@ -59,7 +59,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Vec<Value>> {
     codec::decode(bytes).map_err(inconsistent)
 }
 
-/// A missing number is 0.
+/// Returns the integer at `index` of an entry, or 0 if there is none.
 pub(super) fn number(values: &[Value], index: usize) -> i64 {
     values.get(index).and_then(Value::as_i64).unwrap_or(0)
 }
@@ -120,7 +120,7 @@ impl dyn Store + '_ {
 
 /// Reads a range in pages. The store can be written in between.
 pub(super) struct Cursor {
-    /// `None` after the last page.
+    /// The start of the next page, or `None` after the last page.
     from: Option<Vec<u8>>,
     to: Vec<u8>,
     page: std::vec::IntoIter<(Bytes, Bytes)>,

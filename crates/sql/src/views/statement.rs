@@ -14,7 +14,8 @@ pub(crate) use create_table::CreateTable;
 pub(crate) use subscribe::Subscribe;
 pub(crate) use write::{Action, Write};
 
-/// PostgreSQL cuts a name at 63 bytes. With two of these, a topic's name is still valid.
+/// The longest name. PostgreSQL cuts a name at 63 bytes. A schema and a name of this length still make a valid topic
+/// name.
 const NAME_BYTES_MAX: usize = 110;
 
 /// The word that a statement has for a view.
@@ -43,7 +44,7 @@ pub(crate) struct Create {
     pub(crate) columns: Vec<String>,
     pub(crate) options: Options,
     pub(crate) query: String,
-    /// False for WITH NO DATA.
+    /// Whether COMMIT waits until the view is current. WITH NO DATA turns this off.
     pub(crate) waits: bool,
 }
 
@@ -90,7 +91,7 @@ impl Statement {
         parse_whole(sql, |parser| parser.statement())
     }
 
-    /// Whether it creates or writes a table.
+    /// Whether the statement creates or writes a table.
     pub(crate) fn writes(&self) -> bool {
         matches!(self, Self::CreateTable(_) | Self::Write(_))
     }
@@ -112,7 +113,7 @@ impl Statement {
         }
     }
 
-    /// For the audit log: what it does, without its query.
+    /// Returns what the statement does, without its query, for the audit log.
     pub(crate) fn summary(&self) -> String {
         let names = match self {
             Self::CreateSchema { name, .. } => vec![name.clone()],
@@ -185,6 +186,7 @@ impl Parser<'_> {
             .all(|(token, word)| self.sql[token.clone()].eq_ignore_ascii_case(word))
     }
 
+    /// Consumes the next tokens if they spell `words`, which are separated by spaces. Returns whether they did.
     fn take(&mut self, words: &str) -> bool {
         match self.rest.split_at_checked(words.split(' ').count()) {
             Some((first, rest)) if self.spells(first, words) => {
@@ -195,6 +197,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Like [`Self::take`], for the last tokens of the statement.
     fn take_last(&mut self, words: &str) -> bool {
         match self.rest.len().checked_sub(words.split(' ').count()).map(|start| self.rest.split_at(start)) {
             Some((rest, last)) if self.spells(last, words) => {
@@ -258,14 +261,15 @@ impl Parser<'_> {
         words.iter().any(|word| self.peek().eq_ignore_ascii_case(word))
     }
 
-    /// Returns the text up to a closing parenthesis or one of the `ends`, outside any brackets. Its first token may be one of them.
+    /// Consumes and returns the text up to a closing parenthesis or one of `ends`, outside any brackets. The first
+    /// token does not end the text, unless it is a comma.
     fn text_until(&mut self, ends: &[&str]) -> Result<String> {
         let all = self.rest;
         let mut depth = 0_usize;
         while !self.rest.is_empty() {
             let is_first = self.rest.len() == all.len() && self.peek() != ",";
             let previous = all[..all.len() - self.rest.len()].last();
-            // As in IS DISTINCT FROM.
+            // The FROM of IS DISTINCT FROM is part of an operator, and ends nothing.
             let is_operator =
                 previous.is_some_and(|token| self.sql[token.clone()].eq_ignore_ascii_case("distinct"));
             match self.peek() {
@@ -277,6 +281,7 @@ impl Parser<'_> {
             }
             self.rest = &self.rest[1..];
         }
+
         let taken = &all[..all.len() - self.rest.len()];
         let bounds = taken.first().zip(taken.last()).filter(|_| depth == 0);
         let (first, last) = bounds.ok_or_else(|| self.unexpected())?;
@@ -370,6 +375,7 @@ impl Parser<'_> {
         let is_materialized = noun == Noun::MaterializedView;
         let if_not_exists = self.take("if not exists");
         let name = self.name()?;
+
         let mut columns = Vec::new();
         if self.take("(") {
             columns = self.list(",", Self::identifier)?;
@@ -378,11 +384,14 @@ impl Parser<'_> {
         let mut options =
             if is_materialized && self.take("with") { self.options()? } else { Options::default() };
         self.expect("as")?;
+
+        // The clauses after the query are taken from the end, so that the query itself remains.
         let waits = is_materialized && (self.take_last("with data") || !self.take_last("with no data"));
         if is_materialized && self.take_last("emit on window close") {
             let message = "EMIT ON WINDOW CLOSE needs to know how late records may be: add WITH (lateness = '5 seconds') before AS";
             options.lateness.as_mut().ok_or_else(|| Error::new("22023", message))?.emits_on_close = true;
         }
+
         let ends =
             self.rest.first().zip(self.rest.last()).filter(|_| !self.peek().eq_ignore_ascii_case("explain"));
         let (first, last) = ends.ok_or_else(|| self.unexpected())?;
@@ -404,6 +413,7 @@ impl Parser<'_> {
             self.identifier()?;
             self.expect("on")?;
         }
+
         let view = self.name()?;
         if self.take("using") {
             self.identifier()?;

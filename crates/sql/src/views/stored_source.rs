@@ -21,7 +21,7 @@ pub(crate) struct StoredSource {
     pub(crate) name: String,
     pub(crate) topic: String,
     pub(crate) is_table: bool,
-    /// Whose access to the schema registry applies.
+    /// The user whose access to the schema registry applies.
     pub(crate) owner: Option<Owner>,
     columns: Vec<(String, StoredType, Role)>,
     key: Encoding,
@@ -33,7 +33,7 @@ pub(crate) struct StoredSource {
     is_filled_by_query: bool,
     time_texts: Vec<Vec<String>>,
     initial_row: Option<[Vec<u8>; 2]>,
-    /// It replaces the columns and formats above.
+    /// The description of a captured table, which takes the place of the columns and formats above.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) captured: Option<Captured>,
 }

@@ -36,7 +36,7 @@ pub(super) struct Version {
 }
 
 impl Content {
-    /// `key` is that of its entry, if it belongs to a table.
+    /// Emits a row, or records an error. `key` is the store key of the row's entry, if the row belongs to a table.
     pub(super) fn emit(self, context: &mut Context<'_>, key: Option<&Bytes>, count: i64) -> Result<()> {
         match self {
             Self::Row(row) => {
@@ -49,7 +49,8 @@ impl Content {
         }
     }
 
-    /// Equal values, such as both zeros, can differ in their bytes, by which other operators find them.
+    /// Whether both are the same row. The bytes are compared too, because other operators find rows by their bytes,
+    /// and equal values such as both zeros can differ in them.
     fn is_same_row(&self, other: &Self) -> bool {
         matches!((self, other), (Self::Row(a), Self::Row(b)) if a == b && codec::encode(a) == codec::encode(b))
     }
@@ -149,9 +150,11 @@ impl Changes {
                 entry.insert(Change { old, versions })
             }
         };
+
         self.bytes += version.content.memory_size();
         change.versions.retain(|known| known.partition != version.partition);
         change.versions.push(version);
+
         match latest(&change.versions) {
             Some(Content::Tombstone { .. }) if partitions == 1 => change.versions.clear(),
             Some(Content::Tombstone { read_at }) => {
@@ -160,7 +163,9 @@ impl Changes {
             }
             _ => {}
         }
-        // Otherwise a retraction stays beside its addition, so that an aggregate applies both at once.
+
+        // Changes are collected only for a join that refers to the rows. Otherwise a retraction stays beside its
+        // addition, so that an aggregate applies both at once.
         let collects = context.is_referred_to() && self.by_key.len() < BATCH_ROWS && self.bytes < BATCH_BYTES;
         if collects { Ok(()) } else { self.apply(context) }
     }
@@ -175,9 +180,12 @@ impl Changes {
             }
             additions.push((key, versions, new));
         }
+
+        // The retractions must pass the joins while the old versions are still stored.
         if context.is_referred_to() {
             context.pass_on()?;
         }
+
         for (key, versions, new) in additions {
             context
                 .store

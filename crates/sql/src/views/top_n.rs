@@ -17,15 +17,15 @@ use crate::data::value::Value;
 use crate::error::Result;
 
 pub(super) const ROWS: u8 = b'n';
-/// Enough for most keys.
+/// The initial capacity of a key, which is enough for most.
 const KEY_CAPACITY: usize = 128;
 
-/// One copy of a row. They sort in the order of the result.
+/// One copy of a row that is among the first of its partition. Winners sort in the order of the result.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Winner<'a> {
     key: &'a [u8],
     row_start: usize,
-    /// Its position if that is part of the result, or else the number of the copy.
+    /// The row's position if that is part of the result, or else the number of the copy.
     number: usize,
 }
 
@@ -47,7 +47,7 @@ fn first_entries(context: &Context<'_>, top: &TopN, prefix: &[u8]) -> Result<Ent
     Ok(entries)
 }
 
-/// Returns them in their order.
+/// Returns the winners among the entries, in the order of the result.
 fn winners<'a>(top: &TopN, entries: &'a Entries) -> Vec<Winner<'a>> {
     let mut winners = Vec::with_capacity(entries.len());
     for (key, entry) in entries {
@@ -70,6 +70,7 @@ pub(super) fn apply(context: &mut Context<'_>, top: &TopN, deltas: Vec<Delta>) -
         } else {
             keep_all(context, top, &prefix, deltas)?
         };
+
         let old = winners(top, &stored);
         let new = winners(top, &entries);
         for winner in old.iter().filter(|winner| new.binary_search(winner).is_err()) {
@@ -92,7 +93,9 @@ fn start_key(key: &mut Vec<u8>, top: &TopN, prefix: &[u8], row: &[Value]) {
 /// Completes a key, and returns where the row starts in it.
 fn finish_key(key: &mut Vec<u8>, row: &[Value]) -> usize {
     let row_start = key.len();
-    row.iter().for_each(|value| codec::put(key, value));
+    for value in row {
+        codec::put(key, value);
+    }
     row_start
 }
 
@@ -129,6 +132,7 @@ fn keep_winners(
             entries.pop_last();
         }
     }
+
     let last_winner = winners(top, &entries).pop();
     let wins = |key: &Bytes| last_winner.as_ref().is_some_and(|last| **key <= *last.key);
     for (key, entry) in entries.iter().filter(|(key, entry)| wins(key) && stored.get(*key) != Some(entry)) {

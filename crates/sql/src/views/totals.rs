@@ -1,4 +1,4 @@
-//! The arithmetic of aggregates. It is exact, so that a retracted value leaves no trace.
+//! The arithmetic of aggregates, which is exact so that a retracted value leaves no trace.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(super) const OUT_OF_RANGE: &str = "a sum or an average is out of range";
 /// The state of one call in one group.
 #[derive(Clone, Default)]
 pub(super) struct Total {
-    /// The arguments that are not null.
+    /// The number of arguments that are not null.
     pub(super) count: i64,
     pub(super) value: Value,
 }
@@ -71,7 +71,7 @@ impl Total {
         Ok(())
     }
 
-    /// Returns `None` if the type cannot hold it.
+    /// Returns the aggregate's result, or `None` if the type `kind` cannot hold it.
     pub(super) fn result(&self, function: &Aggregate, kind: &Type) -> Option<Value> {
         Some(match (function, kind) {
             (Aggregate::Count, _) => Value::Bigint(self.count),
@@ -87,7 +87,7 @@ impl Total {
             (Aggregate::Sum, Type::Float64) => Exact::Sum.result(&self.value),
             (Aggregate::Average, Type::Float64) => Exact::Average.result(&self.value),
             (Aggregate::Average, Type::Decimal(_, scale) | Type::WideDecimal(_, scale)) => {
-                // It is truncated. The plan rounds its last digit.
+                // The quotient is truncated here. The plan rounds its last digit.
                 let sum = self.value.as_decimal()?;
                 let scale = u32::try_from(*scale).ok()?;
                 let unscaled =

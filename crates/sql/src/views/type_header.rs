@@ -22,12 +22,12 @@ pub(crate) struct Schema {
 }
 
 pub(crate) struct TypeHeader {
-    /// Unless the key is no part of the row.
+    /// The schema of the keys, or `None` if the key is no part of the row.
     key: Option<Schema>,
     value: Schema,
 }
 
-/// A header uses the memory of the one before it, if that has been sent.
+/// Buffers that let a header reuse the memory of the previous header, once that has been sent.
 #[derive(Default)]
 pub(crate) struct HeaderBuffers {
     text: String,
@@ -47,7 +47,8 @@ fn structure<'a>(fields: impl Iterator<Item = (&'a String, &'a Type)>) -> Json {
     json!({"type": "struct", "fields": Vec::from_iter(fields.map(field))})
 }
 
-/// The precision of a sum or a quotient is only the most that could be computed. Without it, a sink chooses its own widest decimal.
+/// Returns the schema of a decimal. A precision beyond what lakes store is left out, so that a sink chooses its own
+/// widest decimal: the precision of a sum or a quotient is only the most that could be computed.
 fn decimal(precision: u8, scale: i8) -> Json {
     let mut schema = named("bytes", "org.apache.kafka.connect.data.Decimal");
     schema["parameters"] = json!({"scale": scale.to_string()});
@@ -57,7 +58,7 @@ fn decimal(precision: u8, scale: i8) -> Json {
     schema
 }
 
-/// The inverse of how a captured table gets its types.
+/// Returns the Connect schema for a type. This is the inverse of how a captured table gets its types.
 fn schema_of(kind: &Type) -> Json {
     let plain = |kind: &str| json!({"type": kind});
     let mut schema = match kind {
@@ -103,7 +104,7 @@ impl TypeHeader {
         }
     }
 
-    /// They must be stored before the first record with this header is sent.
+    /// Returns the schemas, which must be stored before the first record with this header is sent.
     pub(crate) fn schemas(&self) -> impl Iterator<Item = &Schema> {
         self.key.iter().chain([&self.value])
     }

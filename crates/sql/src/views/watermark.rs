@@ -18,14 +18,15 @@ const LATEST_TIMES: u8 = b't';
 const WATERMARK: u8 = b'w';
 const LATE_RECORDS: u8 = b'l';
 const AHEAD_OF_CLOCK: u8 = b'a';
-/// A time further ahead of the clock counts as the clock's, because a mistaken one would make all other records late.
+/// A time that is further ahead of the clock than this counts as the clock's time, because one mistaken time would
+/// make all other records late.
 const CLOCK_SKEW_MICROS_MAX: i64 = 60_000_000;
 
 /// Whether a partition holds the watermark back.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Activity {
     Active,
-    /// It has been read to its end, and has had no record for a while.
+    /// The partition has been read to its end, and has had no record for a while.
     Idle,
 }
 
@@ -57,27 +58,31 @@ pub(crate) fn is_ahead_of_clock(store: &dyn Store) -> Result<bool> {
     Ok(store.get(&state::key(VIEW, AHEAD_OF_CLOCK, []))?.is_some())
 }
 
-/// Returns the time that all active partitions have reached, or if there is none, that any partition has.
+/// Returns the time that all active partitions have reached. If none is active, returns the latest time of any
+/// partition.
 pub(super) fn reached_time(partitions: &[(Activity, Option<i64>)]) -> Option<i64> {
     let active = partitions.iter().filter(|(activity, _)| *activity == Activity::Active);
     let latest = || partitions.iter().filter_map(|(_, time)| *time).max();
     active.map(|(_, time)| *time).min().unwrap_or_else(latest)
 }
 
-/// The rows are those of one partition.
+/// Drops the late rows, passes the others on, and notes the partition's latest time. The rows must be of one
+/// partition.
 pub(super) fn apply(context: &mut Context<'_>, deltas: Vec<Delta>) -> Result<()> {
     let partition = context.partition.expect("a watermark reads a scan");
     let watermark = current(context.store)?;
     let now = context.clock.saturating_mul(1000);
     let rows = Vec::from_iter(deltas.iter().map(|delta| &delta.row[..]));
     let results = context.evaluator().evaluate(&rows);
+
     let known = latest_time(context.store, context.id, partition)?;
     let mut latest = known;
     let mut late = 0;
     let was_ahead = is_ahead_of_clock(context.store)?;
     let mut is_ahead = was_ahead;
     for (Delta { row, count, .. }, result) in deltas.into_iter().zip(results) {
-        // An error counts where the query computes the time, unless a condition leaves the row out before.
+        // A row whose time fails to evaluate passes. The error counts where the query computes the time, unless a
+        // condition leaves the row out before.
         match result.ok().and_then(|values| values[0].as_i64()) {
             Some(time) if time < watermark => {
                 late += count;
@@ -91,6 +96,7 @@ pub(super) fn apply(context: &mut Context<'_>, deltas: Vec<Delta>) -> Result<()>
         }
         context.emit(row, count)?;
     }
+
     if let Some(time) = latest.filter(|_| latest != known) {
         context.store.write(latest_key(context.id, partition), &[Value::Bigint(time)])?;
     }

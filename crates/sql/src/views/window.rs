@@ -29,7 +29,7 @@ struct Entry {
 /// Rows of one partition, by their keys.
 type Entries = BTreeMap<Bytes, Entry>;
 
-/// One copy of a row, by its key, and its encoded results. It has none if they are out of range.
+/// One copy of a row, by its key, and its encoded results. The results are `None` if they are out of range.
 type Outcome = (Bytes, Option<Vec<u8>>);
 
 fn too_large() -> Error {
@@ -71,12 +71,13 @@ fn read(context: &Context<'_>, window: &Window, prefix: &[u8], earliest: &[u8]) 
     Ok(entries)
 }
 
-/// Returns them sorted.
+/// Computes the window functions for each copy of these rows. The outcomes are sorted.
 fn outcomes(context: &Context<'_>, window: &Window, entries: &Entries) -> Result<Vec<Outcome>> {
     let copies = entries.values().fold(0, |sum, entry| (entry.count as usize).saturating_add(sum));
     if copies > PARTITION_BYTES_MAX / size_of::<Outcome>() {
         return Err(too_large());
     }
+
     let in_order = entries.iter().rev();
     let (keys, rows): (Vec<&Bytes>, Vec<&[Value]>) = in_order
         .flat_map(|(key, entry)| std::iter::repeat_n((key, &entry.row[..]), entry.count as usize))
@@ -89,7 +90,7 @@ fn outcomes(context: &Context<'_>, window: &Window, entries: &Entries) -> Result
     Ok(outcomes)
 }
 
-/// Returns those of `all` that `others` lacks. Both are sorted, and can have duplicates.
+/// Returns the outcomes of `all` that `others` lacks. Both are sorted, and can have duplicates.
 fn difference<'a>(all: &'a [Outcome], others: &[Outcome]) -> Vec<&'a Outcome> {
     let mut others = others.iter().peekable();
     let is_missing = |outcome: &&Outcome| {
@@ -113,11 +114,13 @@ pub(super) fn apply(context: &mut Context<'_>, window: &Window, deltas: Vec<Delt
         let (earliest, _) = keys.iter().max().expect("a partition has a change");
         let mut entries = read(context, window, &prefix, earliest)?;
         let old = outcomes(context, window, &entries)?;
+
         for (Delta { row, count, .. }, (key, row_start)) in deltas.into_iter().zip(keys) {
             context.store.count(key.to_vec(), count, Value::Bigint(row_start as i64))?;
             let entry = entries.entry(key).or_insert(Entry { row, count: 0 });
             entry.count = plus(entry.count, count)?;
         }
+
         let new = outcomes(context, window, &entries)?;
         for (key, results) in difference(&old, &new) {
             emit(context, entries[key].row.clone(), results.as_deref(), -1)?;

@@ -104,7 +104,8 @@ impl<'a> Partition<'a> {
         start..self.position(end, index, true).max(start)
     }
 
-    /// `last_frame` is that of the call's previous row.
+    /// Returns the result of a call for the row at `index`, or `None` if it is out of range. `last_frame` is the frame
+    /// of the call's previous row.
     fn result(
         &self,
         call: &WindowCall,
@@ -147,7 +148,7 @@ impl<'a> Partition<'a> {
 struct Frame {
     rows: Range<usize>,
     total: Total,
-    /// With their counts, for DISTINCT, MIN and MAX.
+    /// The frame's values with their counts, for DISTINCT, MIN and MAX.
     values: BTreeMap<Value, i64>,
 }
 
@@ -168,6 +169,8 @@ impl Frame {
         self.total.add(&call.function, value, count)
     }
 
+    /// Moves the frame to these rows. The frame first grows to span both ranges and then shrinks, so that no count
+    /// becomes negative.
     fn move_to<'a>(
         &mut self,
         rows: Range<usize>,

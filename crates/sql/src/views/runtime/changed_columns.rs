@@ -1,6 +1,7 @@
 //! Stops a view when a column that it reads from a captured table is dropped, renamed or given another type.
 //!
-//! Invariant: it stops before the first record with the new columns. Connect stores their description before it sends that record.
+//! Invariant: the view stops before the first record with the new columns. Connect stores their description before it
+//! sends that record.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -15,11 +16,11 @@ use crate::views::Captured;
 
 pub(super) struct ColumnWatch<'a> {
     task: &'a Task,
-    /// By the topics of the captured tables.
+    /// The captured tables and the columns that the view scans, by topic.
     used: BTreeMap<&'a str, Vec<(&'a Captured, Vec<&'a TypedColumn>)>>,
-    /// The hashes of the schemas that have been met.
+    /// The hashes of the JSON records' schemas that have been checked.
     checked: HashSet<String>,
-    /// The same for Avro.
+    /// The ids of the Avro schemas that have been checked.
     checked_ids: HashSet<SchemaId>,
 }
 
@@ -37,12 +38,14 @@ impl<'a> ColumnWatch<'a> {
         Self { task, used, checked: HashSet::new(), checked_ids: HashSet::new() }
     }
 
-    /// The records are of one topic.
+    /// Fails if a record has a new schema and a column that the view uses has changed. The records must be of one
+    /// topic.
     pub(super) fn check(&mut self, records: &[ConsumerRecord]) -> Result<(), Failure> {
         let Some((topic, used)) = records.first().and_then(|first| self.used.get_key_value(&*first.topic))
         else {
             return Ok(());
         };
+
         let mut has_new_schema = false;
         for header in records.iter().filter_map(|record| record.headers.last(SCHEMA_HEADER)?) {
             let entry = SchemaEntry::find(&header, Part::Value);
@@ -54,6 +57,7 @@ impl<'a> ColumnWatch<'a> {
         for frame in records.iter().filter_map(|record| Frame::parse(record.value.as_ref()?, None).ok()) {
             has_new_schema |= self.checked_ids.insert(frame.id);
         }
+
         if has_new_schema && let Some(table) = self.task.wait(self.task.captured_tables.of_topic(topic))? {
             for (earlier, columns) in used {
                 let checked = table.check_columns(earlier, columns.iter().copied());

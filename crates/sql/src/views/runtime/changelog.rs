@@ -33,7 +33,8 @@ use crate::views::{HeaderBuffers, TypeHeader};
 
 pub(super) const RECORD_BYTES_MAX: usize = 32 << 20;
 const UNSENT_BYTES_MAX: usize = 8 << 20;
-/// One record can change millions of rows. A successor does not wait for this: it aborts the transaction.
+/// The timeout is long because one record can change millions of rows. A successor task does not wait for it, but
+/// aborts the transaction.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(600);
 const SCHEMAS_RETRY_DELAY: Duration = Duration::from_secs(10);
 const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,14 +64,14 @@ pub(super) struct Changelog<'a> {
     checkpoint_due_at: Instant,
     /// Whether results are kept in the store, instead of being written to the topic. See [`super::replacement`].
     pub(super) is_replacing: bool,
-    /// When to try again, while the schemas of its output are not stored.
+    /// When to try again to store the schemas of the output, or `None` if there is no need.
     schemas_due_at: Option<Instant>,
 }
 
 struct Destination {
     topic: Arc<str>,
     id: String,
-    /// The offset after its last acknowledged record.
+    /// The offset after the topic's last acknowledged record.
     end: i64,
     last_delivery: Option<Delivery>,
     types: Option<TypeHeader>,
@@ -136,7 +137,7 @@ impl Destination {
         })
     }
 
-    /// Waits until its records are acknowledged.
+    /// Waits until the records sent to this topic are acknowledged, and fails if the topic has been replaced.
     fn flush(&mut self, task: &Task, producer: &TransactionalProducer) -> Result<()> {
         if let Some(delivery) = self.last_delivery.take() {
             let offset = task.wait(async { delivery.await.map_err(write_failed) })?.offset.0;
@@ -158,6 +159,9 @@ impl<'a> Changelog<'a> {
         let ids = task.body.topic_ids.as_ref().expect("a task starts when its topics exist");
         let changelog = Destination::new(&changelog_topic(&task.application), &ids.changelog);
         let output = Destination::new(&task.body.topic, &ids.output);
+
+        // The producer is created before the changelog is read, because that fences the previous task and ends its
+        // transaction.
         let mut options = task.client.producer();
         options.transaction_timeout = TRANSACTION_TIMEOUT;
         options.max_request_size = RECORD_BYTES_MAX;
@@ -165,6 +169,7 @@ impl<'a> Changelog<'a> {
         options.batch_size = 256 << 10;
         let producer =
             task.wait(async { options.transactional(&task.application).await.map_err(write_failed) })?;
+
         for destination in [&changelog, &output] {
             let found = task.wait(topics::describe(&task.admin, &destination.topic))?;
             if found.is_none_or(|found| found.id.to_string() != destination.id) {
@@ -179,10 +184,12 @@ impl<'a> Changelog<'a> {
         let consumer = task.call(options.build())?;
         task.call(consumer.partitions_of(&changelog.topic))?;
         let history = streams::history(consumer.cluster(), &TopicPartition::new(changelog.topic.clone(), 0));
+
         std::fs::create_dir_all(&task.directory).map_err(disk_failed)?;
         let file = task.directory.join("state.redb");
         let store =
             StandaloneStore::open(&file, &format!("{}/{history}", changelog.id)).map_err(disk_failed)?;
+
         let mut restored = Self {
             task,
             file,
@@ -196,6 +203,7 @@ impl<'a> Changelog<'a> {
             schemas_due_at: task.body.writes_types.then(Instant::now),
             checkpoint_due_at: Instant::now() + CHECKPOINT_INTERVAL_MIN,
         };
+
         restored.store_schemas_if_due()?;
         restored.replay(consumer)?;
         let progress = restored.progress()?;
@@ -203,7 +211,8 @@ impl<'a> Changelog<'a> {
         Ok((restored, progress))
     }
 
-    /// Its records get their header from when this succeeds.
+    /// Tries to store the output's schemas if an attempt is due. Output records get their type header once this has
+    /// succeeded.
     fn store_schemas_if_due(&mut self) -> Result<()> {
         if self.schemas_due_at.is_none_or(|due_at| Instant::now() < due_at) {
             return Ok(());
@@ -222,6 +231,7 @@ impl<'a> Changelog<'a> {
             .transpose()
     }
 
+    /// Applies the changelog to the store, from the store's checkpoint to the end.
     fn replay(&mut self, mut consumer: client::Consumer) -> Result<()> {
         let task = self.task;
         let partition = TopicPartition::new(self.changelog.topic.clone(), 0);
@@ -229,6 +239,9 @@ impl<'a> Changelog<'a> {
             .wait(topics::ranges(&task.admin, &partition.topic))?
             .remove(&partition)
             .ok_or_else(|| self.changelog.replaced())?;
+
+        // The file is rebuilt if the changelog no longer continues it, or if tombstones after its checkpoint may have
+        // been compacted away.
         let is_outside =
             self.store.checkpoint_offset().is_some_and(|offset| !(range.start..=range.end).contains(&offset));
         let may_miss_tombstones =
@@ -236,6 +249,7 @@ impl<'a> Changelog<'a> {
         if is_outside || may_miss_tombstones {
             self.store.clear().map_err(disk_failed)?;
         }
+
         let start = self.store.checkpoint_offset().unwrap_or(range.start);
         task.call(async {
             consumer.assign([partition.clone()]).and_then(|()| consumer.seek(&partition, Offset(start)))
@@ -263,16 +277,17 @@ impl<'a> Changelog<'a> {
         }
     }
 
-    /// Ends the transaction of a task that has stopped. It would hold back the readers of both topics until its timeout.
+    /// Aborts the transaction of a task that has stopped. An open transaction would hold back the readers of both
+    /// topics until its timeout.
     pub(super) fn abort(&mut self) {
         if let Some(mut transaction) = self.producer.current() {
-            // If this fails, the next task aborts it.
+            // If the abort fails, the next task aborts the transaction.
             let _ =
                 self.task.wait(async { Ok(tokio::time::timeout(ABORT_TIMEOUT, transaction.abort()).await) });
         }
     }
 
-    /// The offset after the last record that it has written to the view's topic.
+    /// The offset after the last record that has been written to the view's topic.
     pub(super) fn output_end(&self) -> i64 {
         self.output.end
     }
@@ -281,10 +296,13 @@ impl<'a> Changelog<'a> {
         self.store.has_spilled() || self.checkpoint_due_at <= Instant::now()
     }
 
-    /// Commits all changes so far. It completes the status with what it knows of the output and the state.
+    /// Commits all changes so far, with the input positions and the status. The end of the output and the size of the
+    /// state are filled into `status` here.
     pub(super) fn commit(&mut self, positions: &Positions, status: Status) -> Result<()> {
         let is_checkpoint_due = self.is_checkpoint_due();
         self.store_schemas_if_due()?;
+
+        // The output is acknowledged first, because the progress entry records its end offset.
         self.send()?;
         self.output.flush(self.task, &self.producer)?;
         let progress =
@@ -300,7 +318,7 @@ impl<'a> Changelog<'a> {
             .offsets()
             .map(|(partition, next)| (partition, OffsetAndMetadata::new(Offset(next))))
             .collect();
-        // The marker of this transaction follows, and is no lag.
+        // The marker of this transaction takes one more offset, which must not count as lag.
         offsets.extend([status.as_offset(&self.task.application, self.changelog.end + 1)]);
         let group = GroupMetadata {
             group_id: self.task.application.clone(),
@@ -308,11 +326,13 @@ impl<'a> Changelog<'a> {
             generation_id: -1,
             group_instance_id: None,
         };
+
         let mut transaction = self.producer.current().expect("it has sent the progress");
         self.task.wait(async {
             transaction.send_offsets(offsets, &group).await.map_err(write_failed)?;
             transaction.commit().await.map_err(write_failed)
         })?;
+
         if is_checkpoint_due {
             let started_at = Instant::now();
             self.store.checkpoint(self.changelog.end).map_err(disk_failed)?;

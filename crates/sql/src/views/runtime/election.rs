@@ -1,5 +1,5 @@
-//! Spreads the materialized views over the servers. These are one consumer group, subscribed to the changelogs, and a server runs
-//! the views whose changelogs it is assigned. It reads none through the group.
+//! Spreads the materialized views over the servers. The servers form one consumer group that subscribes to the
+//! changelogs, and each runs the views whose changelogs it is assigned. No records are read through the group.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use client::consumer::{Assignor, GroupProtocol, Membership};
 use crate::server::Server;
 
 const SESSION_TIMEOUT_MS: i64 = 10_000;
-/// A new view waits for a heartbeat of every server.
+/// The interval is short, because a new view waits for a heartbeat of every server.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -48,12 +48,15 @@ impl Election {
             self.subscribed = changelogs;
         }
         self.consumer.poll(wait).await?;
-        // The coordinator does not look at the subscription of a static member that returns.
+
+        // The coordinator ignores the subscription of a static member that returns, so one rebalance is forced after
+        // joining.
         if !self.has_joined && self.consumer.group_metadata().is_some_and(|group| !group.member_id.is_empty())
         {
             self.has_joined = true;
             self.consumer.enforce_rebalance("the views may have changed")?;
         }
+
         self.consumer.pause(&self.consumer.assignment())
     }
 

@@ -11,7 +11,8 @@ use crate::server::monitor::{Round, ViewFigures, Watched};
 use crate::server::session::Session;
 use crate::views::{Input, Materialized, View, Views};
 
-/// Only a view that has stopped on its own continues with RESUME. The cause of another says what it needs.
+/// The remedy for a halted view. RESUME continues only a view that has stopped on its own, and the cause of a halt
+/// says what is needed.
 const HALT_REMEDY: &str =
     "Do what the cause says. It continues by itself once its owner has the permissions.";
 const LATENESS_REMEDY: &str = "Check the clocks and the delays of its producers. To count such records, create the view again with a longer lateness.";
@@ -36,7 +37,7 @@ impl Server {
         views.materialized().map(|(view, _)| self.watch_view(view, &views)).collect()
     }
 
-    /// Says so if the view reads a table whose connector was deleted.
+    /// Returns a notice if the view reads a captured table whose connector was deleted.
     pub(super) fn end_of_capture(&self, view: &View) -> Option<String> {
         let mut tables = view.input_sources().filter_map(|source| source.captured.as_ref());
         tables.find_map(|table| self.0.captured_tables.end_of_capture(table))
@@ -50,10 +51,12 @@ impl Server {
         if has_captured_input && let Err(error) = self.0.captured_tables.refresh().await {
             tracing::debug!(error = error.message, "cannot read the descriptions of captured tables");
         }
+
         if self.retry_table_schemas().await {
             let cause = "it may not store the schema of a table, so sinks guess the types of its records";
             round.report(Finding::new(Subject::new(Kind::Service, "sql"), Code::ViewUntyped, cause));
         }
+
         for (view, body) in views.materialized() {
             let watched = self.watch_view(view, &views);
             let committed = round.offsets.committed(&watched.group);
@@ -63,6 +66,7 @@ impl Server {
             if let Some(reason) = &halt {
                 status.get_or_insert_default().trouble = Some(Trouble::Stopped(reason.clone()));
             }
+
             let (state, message) = status.as_ref().map_or(("starting", None), Status::summary);
             let figures = ViewFigures {
                 state,
@@ -71,9 +75,9 @@ impl Server {
                 message,
             };
             round.views.insert(subject(view), figures);
-            if let Some(cause) = self
-                .end_of_capture(view)
-                .filter(|_| watched.part.reads.iter().all(|topic| !round.offsets.is_missing(topic)))
+
+            if let Some(cause) = self.end_of_capture(view)
+                && watched.part.reads.iter().all(|topic| !round.offsets.is_missing(topic))
             {
                 round.report(
                     Finding::new(subject(view), Code::TopicAbandoned, cause).with_remedy(CAPTURE_REMEDY),
@@ -118,11 +122,13 @@ impl Server {
     }
 }
 
-/// Reports at most one problem, and the warning.
+/// Updates a view's history, and reports the most serious of its problems, if it has any.
 fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: bool, round: &mut Round<'_>) {
     let new = |code, cause: String| Finding::new(watched.part.subject.clone(), code, cause);
     let now_ms = round.now_ms;
-    // The offset that carries its status moves while it is idle.
+
+    // Progress is measured on the inputs alone, because the offset that carries the status moves even while the view
+    // is idle.
     let of_inputs = round
         .offsets
         .committed(&watched.group)
@@ -130,6 +136,8 @@ fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: boo
     let position = of_inputs.map(|(_, next)| next.offset.0).fold(0, i64::wrapping_add);
     let stall = round.stall(watched, position);
     let gap = round.offsets.deleted_unread(watched);
+
+    // The gap of a stopped view is remembered, and counts as missed once the view runs again.
     let history = round.history(watched);
     if matches!(status.trouble, Some(Trouble::Stopped(_))) {
         history.gap = if is_halted { 0 } else { gap };
@@ -137,16 +145,16 @@ fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: boo
         history.missed += std::mem::take(&mut history.gap);
     }
     let missed = history.missed;
-    match status
-        .rejected_in_a_row
-        .checked_sub(std::mem::replace(&mut history.rejected, status.rejected_in_a_row))
-    {
+
+    let rejected_before = std::mem::replace(&mut history.rejected, status.rejected_in_a_row);
+    match status.rejected_in_a_row.checked_sub(rejected_before) {
         Some(more) if status.rejected_in_a_row > 0 => history.progress.reject(more, now_ms),
         _ => history.progress.accept(),
     }
     let rejections = history.progress.rejects_all(now_ms).filter(|_| status.errors > 0);
     let late = status.late_records.unsigned_abs();
     let skipping_since_ms = history.skips.observe(status.errors.unsigned_abs() + missed + late, now_ms);
+
     let left_out = || {
         format!(
             "it has left out rows ({}). One error: {}",
@@ -157,7 +165,7 @@ fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: boo
     if let Some(Trouble::Stopped(reason)) = &status.trouble {
         round.report(stopped(watched, reason, status.has_changed_column, gap, is_halted));
     } else if round.lacks_input(watched) {
-        // That is the cause of whatever else is wrong.
+        // The missing input is the cause of whatever else is wrong, so nothing more is reported.
     } else if let Some(Trouble::Retrying(reason)) = &status.trouble {
         let finding = new(Code::ViewStalled, format!("it fails and is retried: {reason}"));
         match stall {
@@ -191,7 +199,8 @@ fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: boo
     }
 }
 
-/// RESUME accepts any gap, also one that has opened since the view stopped for another reason.
+/// Returns the finding for a stopped view. The finding names any gap in the input, because RESUME also accepts one
+/// that has opened since the view stopped for another reason.
 fn stopped(watched: &Watched, reason: &str, has_changed_column: bool, gap: u64, is_halted: bool) -> Finding {
     let subject = watched.part.subject.clone();
     if is_halted {

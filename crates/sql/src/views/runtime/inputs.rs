@@ -23,18 +23,19 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_AFTER: Duration = Duration::from_secs(5);
 /// How often a cut asks for the end offsets, until two answers agree.
 const CUT_ATTEMPTS: usize = 4;
-/// A view does not know more exactly when it was last current.
+/// The shortest tombstone retention that is assumed, because a view does not know more exactly when it was last
+/// current.
 const TOMBSTONE_RETENTION_MS_MIN: i64 = 60_000;
 
-/// How far a view has read. It is stored in the changelog.
+/// How far a view has read. The positions are stored in the changelog.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Positions {
     topics: BTreeMap<String, TopicPosition>,
-    /// It has read all that was committed before this time, or has started then.
+    /// The view has read everything that was committed before this time, or has started or resumed at this time.
     pub(super) current_at: i64,
-    /// Whether it has ever caught up.
+    /// Whether the view has ever caught up.
     pub(super) is_populated: bool,
-    /// The RESUME statements that it has acted on.
+    /// The number of RESUME statements that the view has acted on.
     resumes: u32,
 }
 
@@ -67,18 +68,18 @@ pub(super) struct Inputs<'a> {
     task: &'a Task,
     consumer: Consumer,
     pub(super) positions: Positions,
-    /// The end offsets at some time, until it has reached them.
+    /// A time and the end offsets at that time. Once the view reaches these offsets, it is current as of that time.
     goal: Option<(i64, HashMap<TopicPartition, Offset>)>,
     /// `delete.retention.ms` of the compacted topics that are read as tables.
     tombstone_retention: BTreeMap<String, i64>,
     /// The timestamp of the last record of each partition.
     last_timestamps: HashMap<TopicPartition, i64>,
     checked_at: Instant,
-    /// The offsets that it does not read past, until the next commit.
+    /// The offsets that the view does not read past until the next commit.
     cut: HashMap<TopicPartition, Offset>,
     /// Records that have been fetched, and are after the positions.
     fetched: Vec<ConsumerRecord>,
-    /// When each partition was assigned or last had a record. An idle one is missing.
+    /// When each partition was assigned or last had a record. An idle partition has no entry.
     active_at: HashMap<TopicPartition, Instant>,
 }
 
@@ -119,12 +120,14 @@ impl<'a> Inputs<'a> {
         options.fetch_max_bytes = 8 << 20;
         let consumer = task.call(options.build())?;
         consumer.limit_decompression(task.batch_bytes_max);
+
         let accepts_gaps = positions.as_ref().is_none_or(|positions| positions.resumes < task.body.resumes);
         let mut positions = positions.unwrap_or_default();
         if accepts_gaps {
             positions.resumes = task.body.resumes;
             positions.current_at = now();
         }
+
         let mut inputs = Self {
             task,
             consumer,
@@ -138,6 +141,7 @@ impl<'a> Inputs<'a> {
             active_at: HashMap::new(),
         };
         task.wait(inputs.check(accepts_gaps))?;
+
         for table in task.feeds.iter().map(|feed| &feed.source).filter(|source| source.kind == Kind::Table) {
             let config = |name| task.wait(topics::config(&task.admin, &table.topic, name));
             if config("cleanup.policy")?.contains("compact") {
@@ -154,7 +158,7 @@ impl<'a> Inputs<'a> {
         self.positions.topics[topic].offsets.len()
     }
 
-    /// Returns the activity of each partition of a topic. The records of an open transaction are unread ones too.
+    /// Returns the activity of each partition of a topic. The records of an open transaction count as unread.
     pub(super) fn activities(&self, topic: &str) -> Vec<Activity> {
         let activity = |(index, next): (i32, &i64)| {
             let partition = TopicPartition::new(topic, index);
@@ -180,6 +184,7 @@ impl<'a> Inputs<'a> {
                 break;
             }
         }
+
         self.cut = self
             .positions
             .offsets()
@@ -205,6 +210,7 @@ impl<'a> Inputs<'a> {
         self.fetched.iter().map(|record| size_of::<ConsumerRecord>() + size(record)).sum()
     }
 
+    /// Takes the fetched records that are before the cut, and keeps the others.
     fn take_fetched(&mut self) -> Vec<ConsumerRecord> {
         if self.cut.is_empty() {
             return std::mem::take(&mut self.fetched);
@@ -218,7 +224,8 @@ impl<'a> Inputs<'a> {
         self.fetched.extract_if(.., |_| is_readable.next() == Some(true)).collect()
     }
 
-    /// Compares the positions with the topics, and adds new partitions.
+    /// Compares the positions with the topics, and adds new partitions. Fails at a gap unless `accepts_gaps`, which
+    /// moves the positions into the logs instead.
     async fn check(&mut self, accepts_gaps: bool) -> Result<()> {
         self.checked_at = Instant::now();
         let time = now();
@@ -234,6 +241,7 @@ impl<'a> Inputs<'a> {
                 }
                 *position = unread;
             }
+
             position.offsets.resize(found.partitions.len().max(position.offsets.len()), 0);
             let partitions = Vec::from_iter(
                 (0..position.offsets.len() as i32).map(|index| TopicPartition::new(topic, index)),
@@ -253,6 +261,8 @@ impl<'a> Inputs<'a> {
             }
             all_ends.extend(ends);
         }
+
+        // Assigning seeks every partition back to its position, so records that were fetched before would come twice.
         if all_ends.len() != self.consumer.assignment().len() {
             self.consumer.assign(all_ends.keys().cloned()).map_err(unreachable)?;
             for (partition, next) in self.positions.offsets() {
@@ -261,6 +271,7 @@ impl<'a> Inputs<'a> {
             }
             self.fetched.clear();
         }
+
         for (partition, next) in self.positions.offsets() {
             if next < all_ends[&partition].0 {
                 self.active_at.insert(partition, self.checked_at);
@@ -271,6 +282,7 @@ impl<'a> Inputs<'a> {
         Ok(())
     }
 
+    /// Notes that the view is current as of its goal's time, if it has reached the goal.
     fn check_goal(&mut self) {
         let positions = &mut self.positions;
         let reached = self.goal.take_if(|(_, ends)| positions.have_reached(ends));
@@ -280,11 +292,13 @@ impl<'a> Inputs<'a> {
         }
     }
 
-    /// Moves a partition to `next`, past these records.
+    /// Moves a partition's position to `next`, past these records. Fails if compaction may have removed a tombstone
+    /// that the view has not read.
     fn advance(&mut self, partition: TopicPartition, records: &[ConsumerRecord], next: i64) -> Result<()> {
         let position = self.positions.topics.get_mut(&*partition.topic).expect("it is assigned");
         let mut expected = std::mem::replace(&mut position.offsets[partition.partition.0 as usize], next);
         let Some(retention_ms) = self.tombstone_retention.get(&*partition.topic) else { return Ok(()) };
+
         // Only a tombstone from before this time can have been removed, and it leaves a gap in the offsets.
         let horizon = now().saturating_sub(*retention_ms);
         let last_timestamp = self.last_timestamps.entry(partition.clone()).or_insert(i64::MIN);
@@ -312,6 +326,7 @@ impl<'a> Inputs<'a> {
             if self.checked_at.elapsed() > CHECK_INTERVAL {
                 self.check(false).await?;
             }
+
             let mut records = self.take_fetched();
             if records.is_empty() {
                 match self.consumer.poll(wait).await {
@@ -321,25 +336,29 @@ impl<'a> Inputs<'a> {
                 }
                 records = self.take_fetched();
             }
-            if let Some((topic, _)) = self
+
+            let replaced = self
                 .positions
                 .topics
                 .iter()
-                .find(|(topic, position)| has_other_id(self.consumer.cluster(), topic, &position.id))
-            {
+                .find(|(topic, position)| has_other_id(self.consumer.cluster(), topic, &position.id));
+            if let Some((topic, _)) = replaced {
                 return Err(recreated(topic));
             }
+
             for run in records.chunk_by(is_same_partition) {
                 let last = &run[run.len() - 1];
                 self.active_at.insert(partition_of(last), Instant::now());
                 self.advance(partition_of(last), run, last.offset.0 + 1)?;
             }
+
             // The last offsets may belong to transaction markers, which no poll returns.
             for partition in self.consumer.assignment() {
                 let next = self.consumer.position(&partition).await.map_err(unreachable)?;
                 let next = self.cut.get(&partition).map_or(next, |end| next.min(*end));
                 self.advance(partition, &[], next.0)?;
             }
+
             self.check_goal();
             pace_fetch(&self.task.quotas, &records).await;
             Ok(records)

@@ -1,4 +1,4 @@
-//! The last value of each key of a view's topic, in a temporary file. Its methods block.
+//! The last value of each key of a view's topic, in a temporary file. All methods block.
 
 use std::path::{Path, PathBuf};
 
@@ -41,7 +41,7 @@ impl LatestRows {
         if self.store.has_spilled() { self.store.checkpoint(0).map_err(disk_failed) } else { Ok(()) }
     }
 
-    /// Returns the first keys and values after a key. There are none at the end.
+    /// Returns the next page of keys and values after a key, or the first page. The page is empty at the end.
     pub(super) fn page(&self, after: Option<&[u8]>) -> Result<Vec<(Bytes, Bytes)>> {
         let from = after.map_or(vec![PREFIX], |key| [&[PREFIX], key, &[0]].concat());
         let entries = self.store.range(&from, &[PREFIX + 1], PAGE_ROWS).map_err(disk_failed)?;
@@ -51,7 +51,7 @@ impl LatestRows {
 
 impl Drop for LatestRows {
     fn drop(&mut self) {
-        // Otherwise the next start of the server deletes it.
+        // If this fails, the next start of the server deletes the file.
         let _ = std::fs::remove_file(&self.file);
     }
 }

@@ -1,5 +1,5 @@
-//! CREATE OR REPLACE MATERIALIZED VIEW. The task starts with an empty state, and keeps its results there until it has caught up. One
-//! transaction then writes to the topic how they differ from its rows.
+//! CREATE OR REPLACE MATERIALIZED VIEW. The task starts with an empty state, and keeps its results there until it has
+//! caught up. One transaction then writes the difference between those results and the topic's rows.
 //!
 //! ```text
 //! view R        → which query the state belongs to, as JSON
@@ -85,13 +85,15 @@ pub(super) fn begin(
         changelog.is_replacing = stored.is_replacing;
         return Ok(progress);
     }
+
     drain(changelog, Vec::new(), &state::key(VIEW, u8::MAX, []), |_, _, _| Ok(()))?;
     Generation { replacements: task.body.replacements, is_replacing: true }.write(changelog)?;
-    // The group would report a growing lag for a topic that it no longer reads.
+
+    // The offsets of former inputs are deleted, because the group would report a growing lag for them.
     let partitions =
         progress.iter().flat_map(|progress| progress.positions.offsets()).map(|(partition, _)| partition);
     let unread = Vec::from_iter(
-        partitions.filter(|own| task.feeds.iter().all(|feed| *feed.source.topic != *own.topic)),
+        partitions.filter(|partition| task.feeds.iter().all(|feed| *feed.source.topic != *partition.topic)),
     );
     if !unread.is_empty()
         && let Err(error) = task.call(task.admin.delete_consumer_group_offsets(&task.application, &unread))
@@ -101,13 +103,15 @@ pub(super) fn begin(
     Ok(None)
 }
 
+/// Reads the view's topic up to the offset `end`, into a temporary file.
 fn read_published_rows(task: &Task, end: i64) -> Result<LatestRows> {
     let directory = task.directory.join("replaced");
-    // A server that was killed has left its file.
+    // A server that was killed may have left a file behind.
     crate::storage::state_dir::remove_own(&directory);
     std::fs::create_dir_all(&directory)
         .map_err(|error| Error::server(format!("cannot use state.dir: {error}")))?;
     let mut rows = LatestRows::create(&directory)?;
+
     let mut options = task.client.consumer();
     options.isolation_level = IsolationLevel::ReadCommitted;
     options.auto_offset_reset = AutoOffsetReset::Earliest;
@@ -117,17 +121,21 @@ fn read_published_rows(task: &Task, end: i64) -> Result<LatestRows> {
     task.call(async { consumer.assign([partition.clone()]) })?;
     while task.call(consumer.position(&partition))?.0 < end {
         for record in task.call(consumer.poll(POLL_INTERVAL))? {
-            record.key.iter().try_for_each(|key| rows.put(key, record.value.as_deref()))?;
+            if let Some(key) = &record.key {
+                rows.put(key, record.value.as_deref())?;
+            }
         }
     }
     Ok(rows)
 }
 
-/// Tombstones come first, so that a copy never has the rows of both queries.
+/// Writes the difference between the staged rows and the rows in the view's topic. Tombstones come first, so that a
+/// copy never has the rows of both queries.
 pub(super) fn publish_difference(task: &Task, changelog: &mut Changelog<'_>) -> Result<()> {
     assert!(changelog.is_replacing, "only a replacement has staged rows");
     let published = read_published_rows(task, changelog.output_end())?;
     Generation { replacements: task.body.replacements, is_replacing: false }.write(changelog)?;
+
     let mut page = published.page(None)?;
     while let Some((last, _)) = page.last() {
         for (key, _) in &page {
@@ -137,6 +145,7 @@ pub(super) fn publish_difference(task: &Task, changelog: &mut Changelog<'_>) -> 
         }
         page = published.page(Some(last))?;
     }
+
     let prefix = staged_key(&[]);
     drain(changelog, prefix.clone(), &state::key(VIEW, STAGED_ROWS + 1, []), |changelog, entry, value| {
         let key = &entry[prefix.len()..];

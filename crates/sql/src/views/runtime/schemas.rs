@@ -14,12 +14,15 @@ async fn write(client: &Secured, admin: &Admin, types: &TypeHeader) -> client::e
     let topic = NewTopic::new(name.as_str()).partitions(1);
     let topic =
         SCHEMA_TOPIC_CONFIGS.into_iter().fold(topic, |topic, (name, value)| topic.config(name, value));
+
+    // A refusal to create the topic does not matter if the topic exists.
     if let Some(Err(error)) = admin.create_topics(&[topic], false).await?.pop()
         && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
         && admin.list_topics(true).await?.iter().all(|known| **known != *name)
     {
         return Err(error);
     }
+
     let producer = client.producer().build().await?;
     for schema in types.schemas() {
         producer
@@ -30,7 +33,8 @@ async fn write(client: &Secured, admin: &Admin, types: &TypeHeader) -> client::e
     Ok(())
 }
 
-/// Returns whether records may have the header. They may not if the server's login cannot write that topic.
+/// Stores the schemas, and returns whether records may have the type header. Returns false if the server's login may
+/// not write the schema topic.
 pub(super) async fn store(client: &Secured, admin: &Admin, types: &TypeHeader) -> crate::Result<bool> {
     let is_denied = |code| {
         matches!(code, ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED)

@@ -41,7 +41,8 @@ fn check_noun(noun: Noun, view: &Arc<View>) -> Result<Arc<View>> {
     Ok(view.clone())
 }
 
-/// A sample of whole amounts does not show that later ones have fractions, and a view keeps the types of its CREATE.
+/// Returns a notice about the scanned columns of input `index` that were inferred as integers. A sample of whole
+/// amounts does not show that later ones have no fractions, and a view keeps the types of its CREATE.
 fn inferred_integers_notice(plan: &Plan, index: usize, source: &Source) -> Option<String> {
     if !source.is_sampled() {
         return None;
@@ -51,6 +52,7 @@ fn inferred_integers_notice(plan: &Plan, index: usize, source: &Source) -> Optio
         values
             .any(|column| column.kind == SqlType::Bigint && column.name.to_lowercase() == name.to_lowercase())
     };
+
     let mut integers = BTreeSet::new();
     for operator in &plan.operators {
         if let Step::Scan { input, columns } = &operator.step
@@ -59,6 +61,7 @@ fn inferred_integers_notice(plan: &Plan, index: usize, source: &Source) -> Optio
             integers.extend(columns.iter().map(String::as_str).filter(is_integer));
         }
     }
+
     if integers.is_empty() {
         return None;
     }
@@ -70,7 +73,7 @@ fn inferred_integers_notice(plan: &Plan, index: usize, source: &Source) -> Optio
     ))
 }
 
-/// One statement, on the session's copy of the catalog.
+/// The execution of one statement, on the session's copy of the catalog.
 pub(super) struct Execution<'a> {
     pub(super) server: &'a Server,
     pub(super) session: &'a Session,
@@ -87,7 +90,7 @@ impl Execution<'_> {
         Ok(())
     }
 
-    /// Fails, unless the statement has IF EXISTS or IF NOT EXISTS.
+    /// Fails with `message`, or only gives a notice if `is_expected`, as with IF EXISTS or IF NOT EXISTS.
     fn skip(&mut self, is_expected: bool, code: &'static str, message: String) -> Result<()> {
         if !is_expected {
             return refuse(code, message);
@@ -105,8 +108,9 @@ impl Execution<'_> {
         check_noun(noun, view).map(Some)
     }
 
-    /// Returns whether another user's view reads a topic that the caller may delete, and that its owner may no longer read. The
-    /// caller may drop it, because a former reader could otherwise keep that input from being dropped.
+    /// Returns whether another user's view reads a topic that the caller may delete, and that the view's owner may no
+    /// longer read. The caller may drop such a view, because a former reader could otherwise keep that input from
+    /// being dropped.
     async fn is_revoked_reader(&self, view: &Arc<View>) -> Result<bool> {
         let caller = &self.session.caller;
         let Some(owner) =
@@ -114,6 +118,7 @@ impl Execution<'_> {
         else {
             return Ok(false);
         };
+
         let mut topics = BTreeSet::from_iter(view.input_sources().map(|source| source.topic.clone()));
         for input in view.input_views() {
             topics.extend(self.views.read_topics(self.views.get(input)?));
@@ -122,6 +127,7 @@ impl Execution<'_> {
         if topics.is_empty() {
             return Ok(false);
         }
+
         let reader = self.server.0.owners.permissions(owner).await?;
         Ok(topics.iter().any(|topic| !reader.allows(Operation::Read, ResourceType::Topic, topic)))
     }
@@ -171,7 +177,7 @@ impl Execution<'_> {
                     }
                     match self.views.named(name).cloned() {
                         Some(view) if self.is_revoked_reader(&view).await? => {
-                            _ = ids.insert(check_noun(*noun, &view)?.id)
+                            ids.insert(check_noun(*noun, &view)?.id);
                         }
                         _ => ids.extend(self.find(*noun, name, *if_exists)?.map(|view| view.id)),
                     }
@@ -221,14 +227,16 @@ impl Execution<'_> {
             }
             return self.skip(if_exists, "3F000", format!("schema \"{name}\" does not exist"));
         };
-        if owner
-            .as_ref()
-            .zip(self.session.user.as_ref())
-            .is_none_or(|(owner, user)| owner.principal != user.principal)
-        {
+
+        let is_owner = match (owner, &self.session.user) {
+            (Some(owner), Some(user)) => owner.principal == user.principal,
+            _ => false,
+        };
+        if !is_owner {
             let prefix = View::default_topic(&Name { schema: name.to_owned(), name: String::new() });
             self.session.caller.topic(Operation::Delete, &prefix)?;
         }
+
         if cascades {
             self.drop_views(
                 self.views.iter().filter(|view| view.name.schema == name).map(|view| view.id).collect(),
@@ -247,8 +255,10 @@ impl Execution<'_> {
                 revoked.insert(*id);
             }
         }
-        // The views above those get no more rows either.
+
+        // The views that read a revoked view get no more rows either, so they may be dropped too.
         let revoked = self.views.with_dependents(revoked);
+
         for id in &ids {
             let view = self.views.get(*id)?;
             if !revoked.contains(id) {
@@ -291,11 +301,14 @@ impl Execution<'_> {
         self.change(change)
     }
 
+    /// REFRESH MATERIALIZED VIEW: waits until the view is current. Fails if a plain view that was copied into its plan
+    /// has changed.
     async fn refresh(&mut self, name: &Name) -> Result<()> {
         let view = self.find(Noun::MaterializedView, name, false)?.expect("a missing view is an error");
         if !self.session.owns_view(&view) {
             self.session.caller.topic(Operation::Read, &view.topic())?;
         }
+
         for (copied, sql) in view.materialized().into_iter().flat_map(|body| &body.copied) {
             if self
                 .views
@@ -310,7 +323,8 @@ impl Execution<'_> {
                 );
             }
         }
-        // COMMIT waits for a view of this transaction.
+
+        // A view that this transaction creates does not run yet. COMMIT waits for it.
         if !self.session.creates_view(view.id) {
             self.server.wait_for_view(view.id, self.session).await?;
             self.notices.extend(self.server.check_readable(view.id, self.session).await?.warnings);
@@ -328,19 +342,22 @@ impl Execution<'_> {
                 format!("relation \"{}\" already exists", name.name),
             );
         }
+
         let replaced = if exists { self.find(create.noun, name, false)? } else { None };
         match &replaced {
             Some(view) => self.check_control(view, Operation::Alter)?,
             None => {
-                // Also with another topic: these ACLs decide who may take a name.
+                // The default topic is checked even if another is chosen, because its ACLs decide who may take a name.
                 self.check_may_create(&View::default_topic(name))?;
                 self.check_new_name(name).await?;
             }
         }
+
         let id = replaced.as_ref().map_or_else(|| ViewId(crate::clock_and_random::bits()), |view| view.id);
         let planned = self.server.plan_view(create, self.session).await?;
         self.notices.extend(planned.notes);
         let zone = &self.session.time_zone;
+
         let (inputs, body) = match planned.plan {
             None => {
                 let (names, inputs) = planned.references.named.into_iter().unzip();
@@ -372,6 +389,7 @@ impl Execution<'_> {
                 (planned.references.scanned, Body::Materialized(body))
             }
         };
+
         let view = Box::new(View {
             id,
             name: name.clone(),
@@ -390,7 +408,8 @@ impl Execution<'_> {
         self.change(if replaced.is_some() { Change::Replace(view) } else { Change::Create(view) })
     }
 
-    /// A server that cannot check an owner would never run the view.
+    /// Returns the owner to store with a new view. A server that cannot check owners stores none, because it would
+    /// never run the view.
     async fn owner(&self) -> Result<Option<Owner>> {
         let owners = &self.server.0.owners;
         match self.session.user.clone().filter(|_| owners.has_listener()) {
@@ -399,6 +418,7 @@ impl Execution<'_> {
         }
     }
 
+    /// Fails if the plan cannot be maintained over these inputs, and adds the notices about its inputs and costs.
     async fn check_materializable(&mut self, id: ViewId, plan: &Plan, inputs: &[Input]) -> Result<()> {
         for (index, input) in inputs.iter().enumerate() {
             let Input::Source(source) = input else { continue };
@@ -408,6 +428,7 @@ impl Execution<'_> {
             let notice = self.server.notice_about_rows(&loaded, &ranges).await;
             let names_table = !source.is_table && notice.is_some();
             self.notices.extend(notice);
+
             if source.is_table && loaded.windowing.is_some() {
                 return refuse(
                     "0A000",
@@ -417,6 +438,7 @@ impl Execution<'_> {
                     ),
                 );
             }
+
             if !source.is_table
                 && !names_table
                 && topics::config(&self.server.0.admin, &source.topic, "cleanup.policy")
@@ -427,12 +449,14 @@ impl Execution<'_> {
                     "The topic {} is compacted, but every record of it counts as a row. For the current value of each key, declare a table.", source.topic));
             }
         }
+
         if let Some(refusal) = self.server.refusal_of_transactions(&self.server.view_application(id)).await? {
             return refuse(
                 "0A000",
                 format!("a materialized view needs transactions, which the cluster refuses: {refusal}"),
             );
         }
+
         if plan.key.is_none() && !plan.only_appends() {
             self.notices.push(
                 "No columns identify its rows, so in its topic an update is a new key and a tombstone. For stable keys, select those \
@@ -461,7 +485,8 @@ impl Execution<'_> {
         Ok(by_topic)
     }
 
-    /// A view keeps what it has computed from deleted records, and its replacement cannot.
+    /// Refuses a replacement, or warns, if input records have been deleted since the view began. A view keeps what it
+    /// has computed from deleted records, and its replacement cannot.
     async fn check_lost_history(
         &mut self,
         replaced: &View,
@@ -469,12 +494,13 @@ impl Execution<'_> {
         accepts_loss: bool,
     ) -> Result<()> {
         let Some(body) = replaced.materialized() else { return Ok(()) };
-        // Its result may not depend on old records.
+        // The result of a view that follows the clock may not depend on old records, so a loss gives only a notice.
         let follows_clock = body
             .plan
             .operators
             .iter()
             .any(|operator| matches!(operator.step, Step::Recent { .. } | Step::Clock(_)));
+
         for (topic, deleted) in deleted_offsets {
             let was_read = replaced.inputs.iter().any(|input| match input {
                 Input::Source(source) => source.topic == *topic,
@@ -484,6 +510,7 @@ impl Execution<'_> {
             if !was_read || lost <= 0 {
                 continue;
             }
+
             let loss = format!(
                 "{lost} offsets of {topic} have been deleted since {} began, so it and its copies lose what it has computed from them",
                 replaced.name
@@ -520,8 +547,9 @@ impl Execution<'_> {
         Ok(topic)
     }
 
+    /// Returns the topic of a new table or materialized view, after checking that the caller may take it.
     async fn choose_topic(&mut self, default: String, chosen: Option<&str>) -> Result<String> {
-        // A renamed view keeps its topic.
+        // The default can be taken, because a renamed view keeps its topic.
         let mut candidates =
             [default.clone()].into_iter().chain((2..).map(|number| format!("{default}-{number}")));
         let topic = chosen.map(str::to_owned).or_else(|| candidates.find(|topic| !self.views.writes(topic)));
@@ -529,10 +557,12 @@ impl Execution<'_> {
         if chosen.is_none() && topic != default {
             self.notices.push(format!("Its topic is {topic}, because another view writes {default}."));
         }
+
         if !internal_topics::is_topic_name(&topic) {
             return refuse("22023", format!("{topic:?} is not a valid topic name"));
         }
         self.check_may_create(&topic)?;
+
         if let Some(found) = topics::describe(&self.server.0.admin, &topic).await?
             && !self.views.dropped.values().flatten().any(|id| *id == found.id.to_string())
         {
@@ -544,7 +574,7 @@ impl Execution<'_> {
                     ),
                 );
             }
-            // DROP will delete it.
+            // The caller must be allowed to delete the existing topic, because DROP will delete it.
             self.session.caller.topic(Operation::Delete, &topic)?;
         }
         Ok(topic)

@@ -25,41 +25,42 @@ use crate::views::{View, ViewId, Views};
 const AHEAD_OF_CLOCK: &str = "the times of its latest records are ahead of the clock in UTC";
 /// How long a query waits for the first commit of a view.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Three messages must fit into `offset.metadata.max.bytes`, also with escapes.
+/// The longest message in a status. Three messages must fit into `offset.metadata.max.bytes`, also with escapes.
 const MESSAGE_BYTES_MAX: usize = 600;
 const NOT_READY: &str = "55000";
 
+/// The status of a materialized view, as its task commits it.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Status {
-    /// The RESUME statements that its task knew of.
+    /// The number of RESUME statements that the task knew of.
     pub(super) resumes: u32,
     pub(super) clock: i64,
     pub(super) is_populated: bool,
-    /// Whether its topic still has the rows of the query before OR REPLACE.
+    /// Whether the view's topic still has the rows of the query before OR REPLACE.
     pub(super) is_replacing: bool,
-    /// The offset after the last record of its output.
+    /// The offset after the last record of the view's output.
     pub(super) output_end: i64,
     pub(super) state_bytes: i64,
     pub(super) errors: i64,
     pub(super) error: Option<String>,
-    /// Its latest input records that have all had errors.
+    /// How many of the latest input records have all had errors.
     pub(super) rejected_in_a_row: u64,
-    /// The records that it has left out because they came after its watermark.
+    /// How many records were left out because their times were before the watermark.
     pub(super) late_records: i64,
-    /// In microseconds since the epoch.
+    /// The watermark, in microseconds since the epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) watermark: Option<i64>,
-    /// Whether the time of its latest record was in the future.
+    /// Whether the time of the latest record was in the future.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_ahead_of_clock: bool,
-    /// Whether its records lack their types, because the server may not store the schemas.
+    /// Whether the output records lack their types, because the server may not store the schemas.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_untyped: bool,
-    /// The last value that it has changed or left out without an error.
+    /// The message about the last value that was changed or left out without an error.
     pub(super) warning: Option<String>,
     pub(super) trouble: Option<Trouble>,
-    /// Whether it has stopped at a changed column of a captured table, which RESUME does not get past.
+    /// Whether the view has stopped at a changed column of a captured table, which RESUME does not get past.
     pub(super) has_changed_column: bool,
 }
 
@@ -78,7 +79,7 @@ pub(super) struct Report {
 
 /// A view that a query may read.
 pub(crate) struct Readable {
-    /// The query must see its topic at least up to here.
+    /// The query must see the view's topic at least up to this offset.
     pub(crate) output_end: i64,
     pub(crate) warnings: Vec<String>,
 }
@@ -100,7 +101,8 @@ impl Status {
         )
     }
 
-    /// Returns its state in one word, and why it does not run or one of its errors.
+    /// Returns the view's state in one word, and a message: why it does not run, or else one of its errors or
+    /// warnings.
     pub(super) fn summary(&self) -> (&'static str, Option<String>) {
         let ahead = self.is_ahead_of_clock.then(|| AHEAD_OF_CLOCK.to_owned());
         let message = || self.error.clone().or_else(|| self.warning.clone()).or(ahead);
@@ -119,7 +121,7 @@ impl Status {
 }
 
 impl Trouble {
-    /// Adds it to the status of the last commit. The next commit removes it.
+    /// Adds this trouble to the status of the last commit. The next commit removes it.
     pub(super) async fn publish(
         self,
         admin: &Admin,
@@ -152,10 +154,10 @@ impl Report {
         application: &str,
         committed: impl Iterator<Item = (&'a TopicPartition, &'a CommittedOffset)>,
     ) -> Self {
-        let own = status_partition(application);
+        let partition_with_status = status_partition(application);
         let mut report = Self::default();
         for (partition, committed) in committed {
-            if *partition == own {
+            if *partition == partition_with_status {
                 report.status = serde_json::from_str(&committed.metadata).ok();
             }
             report.offsets.insert(partition.clone(), committed.offset.0);
@@ -181,18 +183,21 @@ fn not_ready(message: String) -> Rejection {
     Rejection::Coded(NOT_READY, Error::statement(message))
 }
 
-/// A message can quote the records of a view's input.
+/// Returns a message about a view, or a placeholder unless the session may read all of the view's inputs. A message
+/// can quote input records.
 pub(super) fn shown<'a>(message: &'a str, view: &View, views: &Views, session: &Session) -> &'a str {
     let may_read = |topic: &String| session.caller.allows(Operation::Read, ResourceType::Topic, topic);
     if views.input_topics(view).iter().all(may_read) { message } else { HIDDEN }
 }
 
+/// Sleeps between two polls, for longer the longer the wait has lasted.
 async fn pause(since: Instant) {
     tokio::time::sleep((since.elapsed() / 8).clamp(Duration::from_millis(10), Duration::from_millis(500)))
         .await
 }
 
 impl Server {
+    /// Fetches a view's report as the session may see it, with the halt that this server knows of.
     async fn report(&self, view: &View, views: &Views, session: &Session) -> Result<Report> {
         let mut report =
             Report::fetch(&self.0.admin, &self.view_application(view.id)).await?.after_last_resume(view);
@@ -205,6 +210,7 @@ impl Server {
                 *message = shown(message, view, views, session).to_owned();
             }
         }
+
         if let Some(reason) = self.0.views.halts.lock().get(&view.id) {
             let reason = if session.owns_view(view) { reason } else { shown(reason, view, views, session) };
             report.status.get_or_insert_default().trouble = Some(Trouble::Stopped(reason.to_owned()));
@@ -242,7 +248,7 @@ impl Server {
         }
     }
 
-    /// The committed offsets of these topics. One that does not exist has none.
+    /// Returns the committed offsets of these topics. A topic that does not exist has none.
     async fn input_ranges(&self, inputs: Vec<String>, scan: &TopicScan) -> Result<Ranges> {
         let mut ranges = Ranges::new();
         for topic in inputs {
@@ -253,22 +259,26 @@ impl Server {
         Ok(ranges)
     }
 
-    /// Waits until a view and those below it cover all that is committed now.
+    /// Waits until a view, and the views that it reads, cover all that is committed now.
     pub(super) async fn wait_for_view(&self, id: ViewId, session: &Session) -> Result<(), Rejection> {
         let views = self.views();
         let started_at = now();
         let scan = TopicScan::connect(self, &Arc::default()).await?;
+
+        // Inputs come first, because each view must read up to where its input views have written.
         let mut outputs = BTreeMap::new();
         for view in views.upstream(views.get(id)?, |_| true) {
             if view.table().is_some() {
                 continue;
             }
+
             let mut sources = Vec::from_iter(view.input_sources().map(|source| source.topic.clone()));
             sources.extend(
                 view.input_views().filter_map(|input| Some(views.get(input).ok()?.table()?.topic.clone())),
             );
             let mut ranges = self.input_ranges(sources, &scan).await?;
             ranges.extend(view.input_views().filter_map(|input| outputs.get(&input).cloned()));
+
             let clock =
                 if view.materialized().is_some_and(|body| body.plan.uses_clock()) { started_at } else { 0 };
             let status = self.wait_for_status(view.id, &ranges, clock, session).await?;
@@ -283,17 +293,20 @@ impl Server {
         Ok(())
     }
 
-    /// Fails if a view, or one below it, lacks rows that its SELECT has or would fail on.
+    /// Fails if a view, or a view that it reads, lacks rows that its SELECT has or would fail on. Otherwise returns
+    /// the warnings for its readers.
     pub(crate) async fn check_readable(&self, id: ViewId, session: &Session) -> Result<Readable, Rejection> {
         if session.creates_view(id) {
             return Err(not_ready("A new materialized view can be read only after COMMIT.".to_owned()));
         }
+
         let views = session.views(&self.views())?;
         let mut readable = Readable { output_end: 0, warnings: Vec::new() };
         for view in views.upstream(views.get(id)?, |_| true).into_iter().filter(|view| view.table().is_none())
         {
             let name = &view.name;
             view.input_sources().try_for_each(|source| self.check_current(&self.load_source(source)))?;
+
             let status = tokio::time::timeout(
                 START_TIMEOUT,
                 self.wait_for_status(view.id, &Ranges::new(), 0, session),
@@ -301,6 +314,7 @@ impl Server {
             .await;
             let status = status
                 .map_err(|_| not_ready(format!("The materialized view {name} has not started yet.")))??;
+
             let warning = status.warning.as_ref().map(|last| {
                 format!(
                     "The materialized view {name} has left out or changed values; the last: {}.",
@@ -324,37 +338,45 @@ impl Server {
                 }
                 readable.warnings.push(message);
             }
-            if let Some(Trouble::Retrying(reason)) = &status.trouble {
-                readable.warnings.push(format!("The materialized view {name} may be out of date: {reason}"));
-            } else if status.is_stalled() {
-                readable.warnings.push(format!(
-                    "The materialized view {name} has not committed for {} s.",
-                    (now() - status.clock) / 1000
-                ));
-            } else if status.is_replacing {
-                readable.warnings.push(format!("The materialized view {name} is being replaced, and still has the rows of its earlier query."));
-            } else if !status.is_populated {
-                readable
-                    .warnings
-                    .push(format!("The materialized view {name} is still reading the history of its input."));
-            }
-            if let Some(cause) = self.end_of_capture(&view) {
-                readable.warnings.push(format!("The materialized view {name} may be out of date: {cause}."));
-            }
-            for table in view.input_sources().filter_map(|source| source.captured.as_ref()) {
-                let cause = self.0.captured_tables.unfinished_snapshot(table).await;
-                readable.warnings.extend(
-                    cause.map(|cause| format!("The materialized view {name} is incomplete: {cause}.")),
-                );
-            }
-            if status.is_ahead_of_clock {
-                readable
-                    .warnings
-                    .push(format!("The materialized view {name} closes no window yet: {AHEAD_OF_CLOCK}."));
-            }
+
+            readable.warnings.extend(self.staleness_warnings(&view, &status).await);
             readable.output_end = status.output_end;
         }
         Ok(readable)
+    }
+
+    /// Returns the reasons why a readable view may be out of date or incomplete.
+    async fn staleness_warnings(&self, view: &View, status: &Status) -> Vec<String> {
+        let name = &view.name;
+        let mut warnings = Vec::new();
+        if let Some(Trouble::Retrying(reason)) = &status.trouble {
+            warnings.push(format!("The materialized view {name} may be out of date: {reason}"));
+        } else if status.is_stalled() {
+            warnings.push(format!(
+                "The materialized view {name} has not committed for {} s.",
+                (now() - status.clock) / 1000
+            ));
+        } else if status.is_replacing {
+            warnings.push(format!(
+                "The materialized view {name} is being replaced, and still has the rows of its earlier query."
+            ));
+        } else if !status.is_populated {
+            warnings.push(format!("The materialized view {name} is still reading the history of its input."));
+        }
+
+        if let Some(cause) = self.end_of_capture(view) {
+            warnings.push(format!("The materialized view {name} may be out of date: {cause}."));
+        }
+        for table in view.input_sources().filter_map(|source| source.captured.as_ref()) {
+            let cause = self.0.captured_tables.unfinished_snapshot(table).await;
+            warnings
+                .extend(cause.map(|cause| format!("The materialized view {name} is incomplete: {cause}.")));
+        }
+
+        if status.is_ahead_of_clock {
+            warnings.push(format!("The materialized view {name} closes no window yet: {AHEAD_OF_CLOCK}."));
+        }
+        warnings
     }
 
     /// The status of each materialized view that the session sees.
@@ -367,6 +389,7 @@ impl Server {
         if visible.is_empty() {
             return Ok(statuses);
         }
+
         let scan = TopicScan::connect(self, &Arc::default()).await?;
         for view in visible {
             let ranges = self.input_ranges(views.input_topics(view), &scan).await?;

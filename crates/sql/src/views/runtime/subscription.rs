@@ -1,6 +1,7 @@
 //! SUBSCRIBE: the rows of a materialized view or a table, and then its changes.
 //!
-//! A subscriber is one more consumer of the topic, so it cannot slow the view. It keeps its own copy of the rows, to retract them.
+//! A subscriber is one more consumer of the topic, so it cannot slow the view. Each keeps its own copy of the rows, to
+//! retract them.
 //!
 //! Invariant: the sum of the changes so far is the view's content at some offset of its topic.
 
@@ -34,10 +35,10 @@ use crate::views::statement::Subscribe;
 
 type Result<T> = std::result::Result<T, Rejection>;
 
-/// The names are those that Materialize's clients expect.
+/// The columns that precede the view's own. The names are those that Materialize's clients expect.
 const CHANGE_COLUMNS: [&str; 2] = ["mz_timestamp", "mz_diff"];
 const BIGINT_OID: u32 = 20;
-/// How often it checks that the view still runs.
+/// How often a subscription checks that its view still runs.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 fn ended(code: &'static str, message: String) -> Rejection {
@@ -56,13 +57,13 @@ struct Subscription {
     session: Session,
     view: Arc<View>,
     scan: TopicScan,
-    /// `None` if rows are only appended.
+    /// The current row of each key, or `None` if rows are only appended.
     latest: Option<LatestRows>,
-    /// That of the last change. It grows with each commit.
+    /// The timestamp of the last change, which grows with each commit.
     timestamp: i64,
     /// The offset and the timestamp of the last record.
     last_record: Option<(i64, i64)>,
-    /// Those of the view's columns.
+    /// The PostgreSQL types of the view's columns.
     type_ids: Vec<u32>,
     convert: fn(&mut Value, u32),
     sender: mpsc::Sender<crate::Result<Found>>,
@@ -74,7 +75,8 @@ impl Server {
         let Subscribe { name, has_snapshot } = Subscribe::parse(request.sql)?;
         let quoted = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
         let query = format!("SELECT * FROM {}.{}", quoted(&name.schema), quoted(&name.name));
-        // This authorizes it, and finds the types.
+
+        // Planning a query of the view authorizes the subscription, and finds the column types.
         let mut results = self.select(request.of_query(&query, false), session).await?;
         let views = session.views(&self.views())?;
         let view =
@@ -84,6 +86,7 @@ impl Server {
         if type_ids.len() != view.columns.len() {
             return Err(ended("40001", format!("another session has just replaced {name}")));
         }
+
         let change_columns = CHANGE_COLUMNS.map(|name| Column {
             name: name.to_owned(),
             kind: SqlType::Bigint,
@@ -102,6 +105,7 @@ impl Server {
         let ranges = self.snapshot_ranges(&view, &scan, session, &mut results.notes).await?;
         let own_timeout = self.engine(session).properties.limit(SUBSCRIBER_TIMEOUT);
         let timeout = self.read(|state| state.engine.properties.limit(SUBSCRIBER_TIMEOUT)).min(own_timeout);
+
         let (sender, rows) = mpsc::channel(WAITING);
         let subscription = Subscription {
             server: self.clone(),
@@ -116,6 +120,7 @@ impl Server {
             sender,
             timeout: Duration::from_millis(timeout),
         };
+
         let (stop, stopped) = watch::channel(false);
         results.rows = rows;
         results.sqlstate = Arc::default();
@@ -130,6 +135,7 @@ impl Server {
             problems: results.problems.clone(),
         };
         self.0.clients.add(shown, stop);
+
         let (server, id) = (self.clone(), results.id.clone());
         spawn_query_thread(move || {
             let _slot = slot;
@@ -139,7 +145,7 @@ impl Server {
         Ok(results)
     }
 
-    /// Returns the records with the rows that a query would find now.
+    /// Returns the offsets of the records that hold the rows that a query would find now.
     async fn snapshot_ranges(
         &self,
         view: &Arc<View>,
@@ -181,8 +187,10 @@ impl Subscription {
                 outcome = self.follow(ranges, has_snapshot) => outcome,
             }
         };
+
         let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(follow)));
-        // Its consumer closes on the runtime.
+
+        // The subscription is dropped within the runtime's context, because its consumer closes on the runtime.
         let _context = runtime.enter();
         drop(self);
         if let Err(rejection) = outcome.unwrap_or_else(|_| Err(internal_error().into())) {
@@ -197,12 +205,14 @@ impl Subscription {
         if !self.view.only_appends() {
             self.latest = Some(LatestRows::create(&self.server.0.tables.spill_directory())?);
         }
+        // The current rows are needed even without a snapshot, because a change retracts the old row.
         if has_snapshot || self.latest.is_some() {
             self.load(ranges.clone()).await?;
         }
         if has_snapshot {
             self.send_latest_rows().await?;
         }
+
         self.scan
             .add(ranges.into_iter().map(|(partition, range)| (partition, range.end..i64::MAX)).collect())?;
         let mut checked_at = Instant::now();
@@ -240,7 +250,9 @@ impl Subscription {
                 continue;
             };
             for record in records {
-                record.key.iter().try_for_each(|key| latest.put(key, record.value.as_deref()))?;
+                if let Some(key) = &record.key {
+                    latest.put(key, record.value.as_deref())?;
+                }
             }
         }
         Ok(())
@@ -270,8 +282,10 @@ impl Subscription {
         json::read_object(value, &self.view.columns).ok_or_else(|| ended("22000", misfit()))
     }
 
+    /// Appends the changes that a record makes: the retraction of its key's old row, and the addition of the new row.
     fn apply(&mut self, record: &ConsumerRecord, changes: &mut Vec<Change>) -> Result<()> {
-        // The marker of a transaction leaves a gap. Other producers of a table may write none.
+        // A new commit shows as the gap that a transaction's marker leaves. Other producers of a table may write no
+        // markers, so a new timestamp counts there too.
         let is_same_commit = self.last_record.is_some_and(|(offset, timestamp)| {
             record.offset.0 == offset + 1 && (self.view.table().is_none() || record.timestamp == timestamp)
         });
@@ -279,6 +293,7 @@ impl Subscription {
         if !is_same_commit {
             self.timestamp = record.timestamp.max(self.timestamp.saturating_add(1));
         }
+
         let old = match (&mut self.latest, &record.key) {
             (None, _) => None,
             (Some(_), None) => return Ok(()),
@@ -288,6 +303,7 @@ impl Subscription {
                 old
             }
         };
+
         let old = old.map(|value| self.decode(&value)).transpose()?;
         let new = record.value.as_ref().map(|value| self.decode(value)).transpose()?;
         if old != new {
@@ -303,11 +319,15 @@ impl Subscription {
         if changes.is_empty() {
             return Ok(());
         }
+
         let (heads, rows): (Vec<_>, Vec<_>) =
             changes.into_iter().map(|change| ([change.timestamp, change.diff], change.row)).unzip();
         let rows = Vec::from_iter(Batch::of_view(&self.view.columns, &rows)?.rows()?);
         for (head, mut row) in heads.into_iter().zip(rows) {
-            row.iter_mut().zip(&self.type_ids).for_each(|(value, oid)| (self.convert)(value, *oid));
+            for (value, oid) in row.iter_mut().zip(&self.type_ids) {
+                (self.convert)(value, *oid);
+            }
+
             let found =
                 Found { values: head.map(Value::Bigint).into_iter().chain(row).collect(), is_gone: false };
             let size = found.size();

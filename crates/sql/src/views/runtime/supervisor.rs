@@ -27,18 +27,22 @@ const DIRECTORY_PREFIX: &str = "view-";
 #[derive(Default)]
 pub(super) struct Supervisor {
     election: Option<Election>,
-    /// A task ends when its sender is dropped. RESUME starts another, so the key has the number of those.
+    /// The running tasks, by view and number of RESUME statements, so that RESUME starts a new task. A task ends when
+    /// its sender is dropped.
     running: BTreeMap<(ViewId, u32), watch::Sender<()>>,
     /// The catalog of the last check, and when that was.
     checked: Option<(Arc<Views>, Instant)>,
     /// The last certain verdict on each owner.
     verdicts: BTreeMap<ViewId, Verdict>,
-    /// The views that a topic was missing from at the last check. A broker may not have known a new topic yet.
+    /// Since when each view has lacked a topic. The view is not halted at once, because a broker may not know a new
+    /// topic yet.
     missing_topics: BTreeMap<ViewId, Instant>,
+    /// Since when topics have been waiting to be created or deleted.
     topics_due_since: Option<Instant>,
 }
 
-/// What the process's supervisor suspends if a view exhausts the memory. RESUME gives it a new name.
+/// Returns the name under which the process's supervisor suspends a view that exhausts the memory. RESUME gives the
+/// view a new name.
 fn work(view: &View, body: &Materialized) -> String {
     format!("the view {} (run {})", view.id, body.resumes + 1)
 }
@@ -92,6 +96,7 @@ impl Server {
                 Feed { source: Arc::new(source), view_columns: Some(input.columns.clone()), captured: None }
             }
         };
+
         let quotas = match &view.owner {
             Some(owner) => self.0.tenants.of(owner).await.quotas,
             None => Arc::default(),
@@ -99,6 +104,7 @@ impl Server {
         let (stop, stopped) = watch::channel(());
         let mut client = self.0.client.clone();
         client.options.client_id = View::default_topic(&view.name);
+
         let task = Task {
             view: view.clone(),
             body: body.clone(),
@@ -118,19 +124,21 @@ impl Server {
 }
 
 impl Supervisor {
-    /// Returns whether it takes part in the election, which has then made it wait.
+    /// Runs one round: checks the views if that is due, polls the election, and starts and stops tasks. Returns
+    /// whether this server takes part in the election, in which case the poll has waited already.
     async fn round(&mut self, server: &Server) -> Result<bool> {
         let views = server.views();
         self.running.retain(|(id, _), _| views.get(*id).is_ok());
-        if self
+        let is_check_due = self
             .checked
             .as_ref()
-            .is_none_or(|(known, at)| !Arc::ptr_eq(known, &views) || at.elapsed() >= CHECK_INTERVAL)
-        {
+            .is_none_or(|(known, at)| !Arc::ptr_eq(known, &views) || at.elapsed() >= CHECK_INTERVAL);
+        if is_check_due {
             self.check(server, &views).await?;
             self.clean_up(server, &views).await;
             self.checked = Some((views.clone(), Instant::now()));
         }
+
         let mut runnable = BTreeMap::new();
         for (view, body) in views.materialized() {
             let is_allowed = view.owner.is_none() || self.verdicts.get(&view.id) == Some(&Verdict::Allowed);
@@ -138,6 +146,7 @@ impl Supervisor {
                 runnable.insert(changelog_topic(&server.view_application(view.id)), (view, body));
             }
         }
+
         let polled = self.poll(server, runnable.keys().cloned().collect()).await;
         let won = self.election.as_ref().map(Election::won).unwrap_or_default();
         runnable.retain(|changelog, _| won.contains(changelog));
@@ -149,6 +158,8 @@ impl Supervisor {
                 entry.insert(server.start_task(view, body, &views).await?);
             }
         }
+
+        // A failed poll is reported only now, so that the tasks follow the assignment in any case.
         if let Err(error) = polled {
             if !error.retriable() {
                 self.election = None;
@@ -172,7 +183,8 @@ impl Supervisor {
         election.poll(changelogs, POLL_INTERVAL).await
     }
 
-    /// While an owner cannot be checked, its last verdict holds.
+    /// Updates the verdicts on whether the owners may still read and write their views' topics. While an owner cannot
+    /// be checked, the last verdict holds.
     async fn check_owners(&mut self, server: &Server, views: &Views) {
         let inputs = Vec::from_iter(views.materialized().map(|(view, _)| views.input_topics(view)));
         let mut owned = Vec::new();
@@ -183,6 +195,7 @@ impl Supervisor {
                 .chain([(Operation::Write, &*body.topic)]);
             owned.extend(view.owner.as_ref().map(|owner| (view.id, owner, needs.collect())));
         }
+
         let verdicts = server.0.owners.verdicts(owned).await;
         self.verdicts.retain(|id, _| verdicts.contains_key(id));
         self.verdicts
@@ -199,6 +212,7 @@ impl Supervisor {
         } else {
             topics::ids(&server.0.admin, names.into_iter()).await?
         };
+
         let missed = std::mem::take(&mut self.missing_topics);
         let current = server.views();
         let mut halts = server.0.views.halts.lock();
@@ -210,6 +224,7 @@ impl Supervisor {
                 _ => suspension::reason(&work(view, body))
                     .map(|reason| format!("It is {reason}. RESUME it to try again.")),
             };
+
             let mut expected = own_topics(view).into_iter().zip([&ids.output, &ids.changelog]);
             if let Some((topic, _)) = expected.find(|(topic, id)| found.get(topic) != Some(id)) {
                 let since = missed.get(&view.id).copied().unwrap_or_else(Instant::now);
@@ -219,6 +234,7 @@ impl Supervisor {
                         Some(format!("Its topic {topic} was deleted. Drop the view and create it again."));
                 }
             }
+
             let before = halts.remove(&view.id);
             if reason.is_some() && reason != before {
                 tracing::warn!(view = %view.name, reason, "stopping a materialized view");
@@ -232,6 +248,7 @@ impl Supervisor {
     async fn clean_up(&mut self, server: &Server, views: &Views) {
         let works = BTreeSet::from_iter(views.materialized().map(|(view, body)| work(view, body)));
         suspension::resume(|work| work.starts_with("the view ") && !works.contains(work));
+
         for entry in std::fs::read_dir(server.0.tables.directory()).into_iter().flatten().flatten() {
             let name = entry.file_name();
             let id = name
@@ -241,6 +258,7 @@ impl Supervisor {
                 state_dir::remove_own(&entry.path());
             }
         }
+
         if views.dropped.is_empty() && views.without_topics().next().is_none() {
             self.topics_due_since = None;
         } else if self.topics_due_since.get_or_insert_with(Instant::now).elapsed() > TOPIC_TAKEOVER_DELAY {

@@ -31,7 +31,8 @@ fn write_failed(error: impl Into<TransactionError>) -> Error {
     Error::server(format!("The rows cannot be written: {error}"))
 }
 
-/// Leaves the transaction open. Returns the offset after the last record of each table.
+/// Begins a transaction, sends the rows, and leaves the transaction open. Returns the offset after the last record of
+/// each table.
 async fn send(producer: &mut TransactionalProducer, all: &[&WrittenRows]) -> Result<BTreeMap<u64, i64>> {
     producer.begin().await.map_err(write_failed)?;
     let mut transaction = producer.current().expect("it has begun");
@@ -57,14 +58,10 @@ impl Server {
         }
         let cause = match self.views().get(table.id) {
             Err(_) => "A new table can be read only after COMMIT.".to_owned(),
-            Ok(_) => self
-                .0
-                .views
-                .halts
-                .lock()
-                .get(&table.id)
-                .cloned()
-                .unwrap_or_else(|| "Its topic is being created.".to_owned()),
+            Ok(_) => {
+                let halt = self.0.views.halts.lock().get(&table.id).cloned();
+                halt.unwrap_or_else(|| "Its topic is being created.".to_owned())
+            }
         };
         Err(standard_sql::Error::new("55000", format!("The table {} is not ready. {cause}", table.name))
             .into())
@@ -91,7 +88,7 @@ impl Server {
         Ok(stored[&table.id].then_some(types))
     }
 
-    /// Tries again to store the schemas of tables that were denied. Returns whether one still is.
+    /// Tries again to store the table schemas that were denied. Returns whether any is still denied.
     pub(super) async fn retry_table_schemas(&self) -> bool {
         let views = self.views();
         let mut stored = self.0.views.stored_schemas.lock().await;
@@ -161,7 +158,8 @@ impl Server {
         Ok(ends)
     }
 
-    /// Returns the offset after its last record in each table.
+    /// Writes the rows in one transaction, and waits until readers can see them. Returns the offset after the last
+    /// record in each table.
     pub(super) async fn commit_rows(
         &self,
         all: &[&WrittenRows],
@@ -171,10 +169,12 @@ impl Server {
         if all.is_empty() {
             return Ok(BTreeMap::new());
         }
+
         let views = self.views();
         for rows in &all {
             self.authorize_write(&session.caller, &views.get(ViewId(rows.table))?.topic())?;
         }
+
         let records = all.iter().flat_map(|rows| &rows.records);
         let bytes = records
             .map(|record| crate::server::throttle::record_size(record.key.as_ref(), record.value.as_ref()))
@@ -185,11 +185,12 @@ impl Server {
         let topics = self.check_unchanged(&all).await?;
         let written = self.write_transaction(&mut idle, &all).await;
         if written.is_err() {
-            // Its successor aborts the transaction, which would hold back the tables' readers.
+            // Creating a new producer aborts the failed transaction, which would hold back the tables' readers.
             *idle = self.new_table_producer().await.ok();
         }
         let ends = written?;
         drop(idle);
+
         // The rows are committed, whatever becomes of this wait.
         let _ = tokio::time::timeout(VISIBILITY_TIMEOUT, self.wait_for_markers(&topics, &ends)).await;
         Ok(ends)
@@ -213,8 +214,8 @@ impl Server {
         Ok(())
     }
 
-    /// Waits until a materialized view has the rows that the session has written to the tables below it. Returns a warning if that
-    /// takes too long.
+    /// Waits until a materialized view has the rows that the session has written to the tables that it reads, directly
+    /// or not. Returns a warning if that takes too long.
     pub(crate) async fn wait_for_written_rows(
         &self,
         view: &Arc<View>,
@@ -222,29 +223,32 @@ impl Server {
     ) -> Result<Option<String>, Rejection> {
         let views = self.views();
         let Ok(committed) = views.get(view.id) else { return Ok(None) };
+
         let covered = async {
             let mut ends = session.written.clone();
-            for below in views.upstream(committed, |_| true) {
+            for upstream_view in views.upstream(committed, |_| true) {
                 let range = |input: ViewId| {
                     let partition = TopicPartition::new(views.get(input).ok()?.topic(), 0);
                     Some((partition, 0..*ends.get(&input.0)?))
                 };
-                let ranges = Ranges::from_iter(below.input_views().filter_map(range));
+                let ranges = Ranges::from_iter(upstream_view.input_views().filter_map(range));
                 if !ranges.is_empty() {
                     ends.insert(
-                        below.id.0,
-                        self.wait_for_status(below.id, &ranges, 0, session).await?.output_end,
+                        upstream_view.id.0,
+                        self.wait_for_status(upstream_view.id, &ranges, 0, session).await?.output_end,
                     );
                 }
             }
             Ok(None)
         };
+
         let late =
             || format!("The materialized view {} does not have this session's latest rows yet.", view.name);
         tokio::time::timeout(VISIBILITY_TIMEOUT, covered).await.unwrap_or_else(|_| Ok(Some(late())))
     }
 
-    /// Does that for all views, because a client over HTTP has another session in its next request. Their errors are for their readers.
+    /// Like [`Self::wait_for_written_rows`], for all views, because a client over HTTP has another session in its next
+    /// request. The errors of views are left for their readers to see.
     pub(crate) async fn wait_for_all_written_rows(&self, session: &Session) -> Vec<String> {
         let views = self.views();
         let visible = views

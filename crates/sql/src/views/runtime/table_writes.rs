@@ -48,7 +48,7 @@ fn check_row(view: &View, table: &Table, row: &[Value]) -> standard_sql::Result<
     Ok(())
 }
 
-/// `values` are a whole row, or the key that a DELETE has found.
+/// Returns the record for one result row of a write. `values` are a whole row, or the key that a DELETE has found.
 fn record(view: &View, table: &Table, action: &Action, values: &[Value]) -> standard_sql::Result<Record> {
     let key_columns = || table.key.iter().flatten().map(|column| &view.columns[*column]);
     let mut record = Record::new(table.topic.as_str()).partition(0);
@@ -89,6 +89,7 @@ impl Server {
             }
             return Err(Error::new("25006", message).into());
         };
+
         let table =
             view.table().ok_or_else(|| Error::new("42809", format!("{name} is a view, not a table")))?;
         self.authorize_write(&session.caller, &table.topic)?;
@@ -96,6 +97,7 @@ impl Server {
         Ok(view.clone())
     }
 
+    /// Returns the queries whose results are the rows that a statement writes.
     async fn write_queries(
         &self,
         write: &Write,
@@ -112,10 +114,9 @@ impl Server {
                 let mut parameters = Vec::from_iter(request.parameters.iter().map(typed));
                 if request.parameters.iter().any(|(oid, _)| *oid == 0) {
                     let inferred = self.infer_parameters(request.of_query(query, false), session).await?;
-                    parameters
-                        .iter_mut()
-                        .zip(inferred)
-                        .for_each(|((oid, _), own)| *oid = own.unwrap_or(*oid));
+                    for ((oid, _), inferred) in parameters.iter_mut().zip(inferred) {
+                        *oid = inferred.unwrap_or(*oid);
+                    }
                 }
                 let planned = StandardRequest { parameters: &parameters, ..request.of_query(query, false) };
                 self.select(planned, session).await?.schema.0.len()
@@ -136,7 +137,9 @@ impl Server {
         let view = self.writable_table(&write.table, request.sql, session).await?;
         for query in self.write_queries(&write, &view, &request, session).await? {
             let inferred = self.infer_parameters(request.of_query(&query, false), session).await?;
-            types.iter_mut().zip(inferred).for_each(|(known, inferred)| *known = known.or(inferred));
+            for (known, inferred) in types.iter_mut().zip(inferred) {
+                *known = known.or(inferred);
+            }
         }
         Ok(types)
     }
@@ -152,6 +155,7 @@ impl Server {
         let table = view.table().expect("it is a table");
         let queries = self.write_queries(write, &view, request, session).await?;
         let mut rows = WrittenRows { table: view.id.0, records: Vec::new(), bytes: 0, read_end: None };
+
         if write.action.reads_table() {
             if session.has_uncommitted_rows(view.id) || session.creates_view(view.id) {
                 let message = format!(
@@ -161,8 +165,11 @@ impl Server {
                 );
                 return Err(Error::new("25001", message).into());
             }
+
+            // COMMIT fails if the table has grown beyond this end.
             rows.read_end = Some(self.table_end(&table.topic).await?);
         }
+
         let earlier_bytes: usize = session.uncommitted_rows().map(|rows| rows.bytes).sum();
         let types = self.table_types(&view).await?;
         let mut warnings = Vec::new();
@@ -176,6 +183,7 @@ impl Server {
                     record.headers =
                         types.headers(record.key.as_deref(), record.value.as_deref(), &mut buffers);
                 }
+
                 rows.bytes += size_of::<Record>() + record_size(record.key.as_ref(), record.value.as_ref());
                 if earlier_bytes + rows.bytes > TRANSACTION_BYTES_MAX {
                     let message = format!("a transaction can write {} MiB", TRANSACTION_BYTES_MAX >> 20);

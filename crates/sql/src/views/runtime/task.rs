@@ -26,8 +26,9 @@ use crate::views::{Dataflow, Feed, Materialized, View, errors, watermark};
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// Records that follow each other more closely may be one transaction of a database.
 const PAUSE: Duration = Duration::from_millis(10);
-/// A view that needs longer to catch up, or has fetched more after its cut, commits wherever it is.
+/// A view that needs longer than this to reach its cut commits wherever it is.
 const CUT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A view that has fetched this much beyond its cut commits wherever it is.
 const HELD_BYTES_MAX: usize = 32 << 20;
 const CUT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,10 +51,10 @@ pub(super) struct Task {
     pub(super) admin: Admin,
     pub(super) captured_tables: Arc<CapturedTables>,
     pub(super) quotas: Arc<Quotas>,
-    /// The limit of a decompressed batch of its input.
+    /// The largest size of a decompressed input batch.
     pub(super) batch_bytes_max: usize,
     pub(super) runtime: Handle,
-    /// Changes or closes when it must end.
+    /// Changes or closes when the task must end.
     pub(super) stopped: watch::Receiver<()>,
 }
 
@@ -114,6 +115,7 @@ impl Task {
             else {
                 return;
             };
+
             if started_at.elapsed() > 2 * IDLE_COMMIT_INTERVAL {
                 delay = RETRY_DELAY_MIN;
             }
@@ -123,6 +125,7 @@ impl Task {
                 ErrorKind::Server => (delay >= REPORTED_DELAY).then_some(Trouble::Retrying(message)),
                 _ => Some(Trouble::Stopped(message)),
             };
+
             let _ = self.wait(async {
                 if let Some(trouble) = trouble {
                     // If this fails, the next run finds the same trouble.
@@ -143,6 +146,7 @@ impl Task {
         if matches!(last.trouble, Some(Trouble::Stopped(_))) && last.resumes >= self.body.resumes {
             return Ok(());
         }
+
         let (mut changelog, progress) = Changelog::restore(self)?;
         let progress = replacement::begin(self, &mut changelog, progress)?;
         let clock = progress.as_ref().map_or_else(now, |progress| progress.clock);
@@ -152,6 +156,7 @@ impl Task {
         }
         let inputs = Inputs::open(self, progress.map(|progress| progress.positions))?;
         tracing::info!(view = %self.view.name, "maintaining a materialized view");
+
         let Status { errors, warning, rejected_in_a_row, .. } = last;
         let mut run = Run {
             task: self,
@@ -164,8 +169,10 @@ impl Task {
             uncommitted_records: 0,
             rejected_in_a_row,
         };
+
         let outcome = run.process();
-        // After any other error, the next run begins soon, and aborts it.
+        // After a server error the next run begins soon and aborts the transaction. After any other error, no run
+        // follows.
         if outcome.as_ref().is_err_and(|failure| failure.error.kind != ErrorKind::Server) {
             run.changelog.abort();
         }
@@ -180,7 +187,7 @@ struct Run<'a> {
     changelog: Changelog<'a>,
     inputs: Inputs<'a>,
     columns: ColumnWatch<'a>,
-    /// As of the last commit.
+    /// The number of rows with errors at the last commit.
     errors: i64,
     warning: Option<String>,
     uncommitted_records: u64,
@@ -201,7 +208,7 @@ impl Run<'_> {
         }
     }
 
-    /// Returns whether it has something to commit.
+    /// Reads until there is something to commit, and returns false if the deadline comes first.
     fn wait_for_change(&mut self, deadline: Instant) -> Result<bool, Failure> {
         let committed = self.inputs.positions.clone();
         while let Some(left) = deadline.checked_duration_since(Instant::now()) {
@@ -222,6 +229,7 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Reads up to the inputs' current ends, so that the next commit splits no transaction that has wholly arrived.
     fn read_to_cut(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + CUT_TIMEOUT;
         self.inputs.cut()?;
@@ -235,7 +243,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns whether it has read records, or the watermark has moved.
+    /// Polls the inputs once and applies the records. Returns whether there were records, or the watermark has moved.
     fn read(&mut self, wait: Duration) -> Result<bool, Failure> {
         let polled = self.inputs.poll(wait)?;
         for records in polled.chunk_by(|a, b| a.topic == b.topic) {
@@ -243,6 +251,7 @@ impl Run<'_> {
             self.uncommitted_records += records.len() as u64;
             self.dataflow.apply(&mut self.changelog, records, self.inputs.partitions(&records[0].topic))?;
         }
+
         let has_advanced =
             self.dataflow.advance_watermark(&mut self.changelog, |topic| self.inputs.activities(topic))?;
         if let Some(warning) = crate::expression::problems().pop()
@@ -263,14 +272,16 @@ impl Run<'_> {
         if self.changelog.is_replacing && positions.is_populated {
             replacement::publish_difference(self.task, &mut self.changelog)?;
         }
+
         let (errors, error) = errors::summary(&self.changelog)?;
         let records = std::mem::take(&mut self.uncommitted_records);
         let have_all_failed = u64::try_from(errors - self.errors).is_ok_and(|new| new >= records);
         self.rejected_in_a_row = if have_all_failed { self.rejected_in_a_row + records } else { 0 };
-        // Once for each doubling, so that a stream of errors does not fill the log.
+        // Errors are logged once for each doubling of their number, so that a stream of errors does not fill the log.
         if errors.checked_ilog2() > std::mem::replace(&mut self.errors, errors).checked_ilog2() {
             tracing::warn!(view = %self.task.view.name, errors, error, "a materialized view has left out rows");
         }
+
         let status = Status {
             resumes: self.task.body.resumes,
             clock: self.dataflow.clock(),

@@ -1,5 +1,5 @@
-//! Creates the topics of new tables and materialized views, and deletes those of dropped ones. The server that has committed the statement does
-//! it, and any other if that fails.
+//! Creates the topics of new tables and materialized views, and deletes those of dropped ones. The server that has
+//! committed the statement does this, and any other server takes over if it fails.
 //!
 //! Invariant: an output topic is deleted by its id, because a new view can have taken its name.
 
@@ -15,7 +15,7 @@ use crate::server::{Server, topics, unreachable};
 use crate::views::{Change, TopicIds, View, ViewId};
 
 pub(super) const TOMBSTONE_RETENTION_MS: i64 = 86_400_000;
-/// The active segment is never compacted.
+/// The segment size of compacted topics. Segments are small, because the active segment is never compacted.
 const SEGMENT_BYTES: usize = 128 << 20;
 
 impl Server {
@@ -24,6 +24,7 @@ impl Server {
         Ok(topics::ranges(&self.0.admin, topic).await?.values().all(|range| range.end == 0))
     }
 
+    /// Deletes the topics of dropped views, and then creates those of new views, which may reuse their names.
     pub(super) async fn update_view_topics(&self) {
         let _turn = self.0.views.topic_changes.lock().await;
         for (id, output) in &self.views().dropped {
@@ -47,13 +48,14 @@ impl Server {
     async fn delete_view_topics(&self, id: ViewId, output: Option<&str>) -> Result<()> {
         let admin = &self.0.admin;
         let application = self.view_application(id);
-        // This fences its task, wherever that still runs.
+        // Creating a producer with the view's transactional id fences its task, wherever that still runs.
         self.0
             .client
             .producer()
             .transactional(&application)
             .await
             .map_err(|error| Error::server(error.to_string()))?;
+
         if let Some(output) = output.and_then(|id| id.parse().ok()) {
             for deleted in
                 admin.delete_topics(&[TopicName::Id(TopicId(output))]).await.map_err(unreachable)?
@@ -65,6 +67,7 @@ impl Server {
                 }
             }
         }
+
         topics::delete(admin, &[changelog_topic(&application)]).await?;
         persistent_queries::delete_group(admin, &application).await;
         self.record(Change::TopicsDeleted(id)).await
@@ -82,7 +85,7 @@ impl Server {
         self.record(Change::TopicsCreated { id: view.id, topic, ids }).await
     }
 
-    /// Returns its id.
+    /// Creates a topic, or takes over an unused one of that name. Returns the topic's id.
     async fn create_view_topic(&self, name: &str, policy: &str) -> Result<String> {
         let admin = &self.0.admin;
         let dropped = self.views().dropped.clone();
@@ -100,6 +103,7 @@ impl Server {
         let configs = Vec::from_iter(
             topic.configs.clone().into_iter().map(|(name, value)| (name, ConfigChange::Set(value))),
         );
+
         match admin.create_topics(&[topic], false).await.map_err(unreachable)?.pop() {
             Some(Ok(created)) => return Ok(created.id.to_string()),
             Some(Err(error)) if error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {
@@ -107,6 +111,8 @@ impl Server {
             }
             _ => {}
         }
+
+        // The topic exists. It is taken over only if it has never had a record and does not belong to a dropped view.
         let found = topics::describe(admin, name).await?.map(|found| found.id.to_string());
         match found.filter(|id| dropped.values().flatten().all(|old| old != id)) {
             Some(id) if self.is_unused_topic(name).await? => {

@@ -39,7 +39,7 @@ impl Session {
         self.changes().filter_map(new_rows_of).any(|view| view.id == id)
     }
 
-    /// The catalog with the changes of its open transaction.
+    /// Returns the catalog with the changes of the session's open transaction.
     pub(crate) fn views(&self, committed: &Views) -> standard_sql::Result<Views> {
         let mut views = committed.clone();
         self.changes().try_for_each(|change| views.apply(change))?;
@@ -115,6 +115,7 @@ impl Server {
                 format!("This server runs the statements of {}, and accepts no others.", headless::PROPERTY);
             return Err(standard_sql::Error::new("25006", message).into());
         }
+
         let summary = statement.summary();
         if let Statement::Write(write) = &statement {
             let evaluated = self.evaluate_write(write, &request, session).await;
@@ -131,11 +132,13 @@ impl Server {
             });
             return Ok((tag, notices));
         }
+
         let views = session.views(&self.views())?;
         let mut execution =
             Execution { server: self, session, views, changes: Vec::new(), notices: Vec::new() };
         execution.run(&statement).await.inspect_err(|rejection| session.audit(&summary, Some(rejection)))?;
         let Execution { changes, notices, .. } = execution;
+
         if !changes.is_empty() {
             check_storable(&entry(session.changes().chain(&changes).cloned().collect()))?;
             let waits = matches!(&statement, Statement::Create(create) if create.waits);
@@ -150,9 +153,10 @@ impl Server {
         if definitions.is_empty() {
             return Ok(Vec::new());
         }
-        // A cancel ends only the wait.
+        // The write runs as its own task, so that a canceled COMMIT ends only the wait.
         let written = tokio::spawn(self.clone().write_definitions(definitions.clone(), session.clone()));
         session.written.extend(written.await.map_err(|error| Error::server(error.to_string()))??);
+
         let mut warnings = Vec::new();
         for change in definitions.iter().flat_map(|definition| &definition.changes) {
             if let Change::Create(view) = change
@@ -164,6 +168,7 @@ impl Server {
                 );
             }
         }
+
         for change in definitions
             .iter()
             .filter(|definition| definition.waits)
@@ -182,7 +187,7 @@ impl Server {
         Ok(warnings)
     }
 
-    /// Changes the catalog, and then writes the rows. Returns the ends of the tables that it has written.
+    /// Changes the catalog, and then writes the rows. Returns the end offset of each table that was written.
     async fn write_definitions(
         self,
         definitions: Vec<Definition>,
@@ -193,6 +198,7 @@ impl Server {
         if !changes.is_empty() {
             self.write_changes(&changes, &session).await?;
         }
+
         let is_dropped = |table: u64| {
             let mut all = changes.iter().flat_map(|definition| &definition.changes);
             all.any(|change| matches!(change, Change::Drop(ids) if ids.contains(&ViewId(table))))
@@ -200,6 +206,7 @@ impl Server {
         let rows = writes.iter().filter_map(|definition| definition.rows.as_deref());
         let written =
             self.commit_rows(&Vec::from_iter(rows.filter(|rows| !is_dropped(rows.table))), &session).await;
+
         for summary in BTreeSet::from_iter(writes.iter().map(|definition| &definition.summary)) {
             session.audit(summary, written.as_ref().err());
         }
@@ -214,12 +221,14 @@ impl Server {
             .filter(|change| matches!(change, Change::Create(view) if view.own_topic().is_some()));
         let partitions = 2 * created.count();
         self.0.tenants.of_session(session).await.quotas.pace(QuotaType::Mutation, partitions).await;
+
         let written =
             self.0.statements.write(&entry, |before, after, _| check_count(session, before, after)).await;
         let written = written.map_err(|error| match error.kind {
             ErrorKind::Server => Rejection::Invalid(error),
             _ => Rejection::Coded("40000", error),
         });
+
         for definition in definitions {
             session.audit(&definition.summary, written.as_ref().err());
         }

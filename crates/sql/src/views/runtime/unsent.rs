@@ -1,4 +1,5 @@
-//! Records that wait to be sent, packed into one allocation. Many small ones that are freed in another order slow the allocator down.
+//! Records that wait to be sent, packed into one allocation. Many small allocations that are freed in another order
+//! slow the allocator down.
 
 use std::hash::BuildHasher;
 use std::ops::Range;
@@ -7,20 +8,20 @@ use bytes::Bytes;
 
 use crate::views::state::FastMap;
 
-/// Where a key or a value is. `None` is null.
+/// Where a key or a value is in the buffer. `None` stands for null.
 type Place = Option<Range<usize>>;
 
 #[derive(Default)]
 pub(super) struct Unsent {
     bytes: Vec<u8>,
-    /// The key and the value of each.
+    /// The key and the value of each record.
     records: Vec<(Place, Place)>,
     /// The last record that [`Self::fold`] has added for each hash of a key.
     by_hash: FastMap<u64, usize>,
 }
 
 impl Unsent {
-    /// The memory that it has filled.
+    /// The memory that the waiting records use, in bytes.
     pub(super) fn size(&self) -> usize {
         self.bytes.len() + self.records.len() * size_of::<(Place, Place, u64, usize)>()
     }
@@ -41,14 +42,14 @@ impl Unsent {
         let hash = self.by_hash.hasher().hash_one(key);
         let next = self.records.len();
         let index = self.by_hash.entry(hash).or_insert(next);
-        let earlier = self
-            .records
-            .get(*index)
-            .filter(|(own, _)| own.clone().is_some_and(|own| self.bytes[own] == *key));
+        let earlier = self.records.get(*index).filter(|(stored_key, _)| {
+            stored_key.clone().is_some_and(|stored_key| self.bytes[stored_key] == *key)
+        });
         let Some((_, place)) = earlier else {
             *index = next;
             return self.push(Some(key), value);
         };
+
         let index = *index;
         self.records[index].1 = match (place.clone(), value) {
             (Some(place), Some(value)) if value.len() <= place.len() => {

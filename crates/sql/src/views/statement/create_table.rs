@@ -8,7 +8,7 @@ use super::{Parser, unsupported};
 use crate::syntax::standard::tokens;
 use crate::views::ColumnRule;
 
-/// As in PostgreSQL.
+/// The most columns of a table, as in PostgreSQL.
 const COLUMNS_MAX: usize = 1600;
 /// What ends the type or the default of a column.
 const COLUMN_CLAUSES: [&str; 11] = [
@@ -24,14 +24,14 @@ const COLUMN_CLAUSES: [&str; 11] = [
     "generated",
     "collate",
 ];
-/// That of a captured `numeric` without limits.
+/// The type of a `numeric` without a precision, which is the same as in a captured table.
 const UNLIMITED_DECIMAL: &str = "NUMERIC(50, 20)";
 
 pub(crate) struct CreateTable {
     pub(crate) name: Name,
     pub(crate) if_not_exists: bool,
     pub(crate) columns: Vec<String>,
-    /// One for each column.
+    /// The rule of each column.
     pub(crate) rules: Vec<ColumnRule>,
     pub(crate) key: Option<Vec<usize>>,
     /// The kinds of clauses that have no effect.
@@ -81,6 +81,7 @@ impl Parser<'_> {
         if self.is_at(&["as"]) {
             return Err(Error::new("25006", "to keep the result of a query, create a materialized view"));
         }
+
         let mut elements = Elements::default();
         self.expect("(")?;
         loop {
@@ -90,12 +91,14 @@ impl Parser<'_> {
             }
         }
         self.expect(")")?;
+
         let only_appends = self.take("append only");
         if self.is_at(&["with", "format"]) {
             return unsupported(
                 "a table has no options, and makes its own topic. A topic that exists is a table already, and CREATE SOURCE CONNECTOR fills one",
             );
         }
+
         let Elements { columns, mut rules, keys, ignored } = elements;
         if columns.is_empty() || columns.len() > COLUMNS_MAX {
             return Err(Error::new("54011", format!("a table has between 1 and {COLUMNS_MAX} columns")));
@@ -106,8 +109,11 @@ impl Parser<'_> {
                 "a table has at most one primary key, and none if it is APPEND ONLY",
             ));
         }
+
         let key = keys.first().map(|names| super::write::positions(names, &columns)).transpose()?;
-        key.iter().flatten().for_each(|column| rules[*column].is_required = true);
+        for column in key.iter().flatten() {
+            rules[*column].is_required = true;
+        }
         Ok(CreateTable { name, if_not_exists, columns, rules, key, ignored })
     }
 

@@ -30,6 +30,7 @@ impl Parser<'_> {
         if is_query && !self.take(")") {
             return unsupported(Subscribe::ONLY_STORED_ROWS);
         }
+
         let mut has_snapshot = true;
         if self.take("with ( snapshot") {
             self.take("=");

@@ -8,7 +8,7 @@ use super::{Parser, unsupported};
 use crate::syntax::standard::tokens;
 use crate::views::Table;
 
-/// A long VALUES is evaluated in parts of about so many tokens, because those of a query are limited.
+/// A long VALUES is evaluated in parts of about this many tokens, because the tokens of one query are limited.
 const PART_TOKENS: usize = 20_000;
 
 /// An expression, or `None` for DEFAULT.
@@ -49,7 +49,7 @@ impl Action {
         }
     }
 
-    /// Whether it changes rows that the table has.
+    /// Whether the action changes rows that the table has.
     pub(crate) fn reads_table(&self) -> bool {
         matches!(self, Self::Update { .. } | Self::Delete { .. })
     }
@@ -70,7 +70,7 @@ fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// Returns the column of each of so many values.
+/// Returns the target column of each of an INSERT's `count` values. `listed` are the columns that the statement names.
 fn targets(listed: &[String], count: usize, columns: &[String]) -> Result<Vec<usize>> {
     let targets =
         if listed.is_empty() { (0..count.min(columns.len())).collect() } else { positions(listed, columns)? };
@@ -83,7 +83,9 @@ fn targets(listed: &[String], count: usize, columns: &[String]) -> Result<Vec<us
 /// Returns an expression for each of the table's columns.
 fn whole_row(table: &Table, targets: &[usize], values: &[Cell]) -> Vec<String> {
     let mut given = vec![None; table.rules.len()];
-    targets.iter().zip(values).for_each(|(column, value)| given[*column] = value.as_deref());
+    for (column, value) in targets.iter().zip(values) {
+        given[*column] = value.as_deref();
+    }
     table.rules.iter().zip(given).map(|(rule, value)| rule.cast(value)).collect()
 }
 
@@ -97,6 +99,7 @@ fn values_queries(table: &Table, targets: &[usize], rows: &[Vec<Cell>]) -> Resul
     if let [row] = rows {
         return Ok(vec![select(&whole_row(table, targets, row))]);
     }
+
     let mut queries: Vec<String> = Vec::new();
     let mut part_tokens = PART_TOKENS;
     for row in rows {
@@ -120,8 +123,8 @@ fn values_queries(table: &Table, targets: &[usize], rows: &[Vec<Cell>]) -> Resul
 }
 
 impl Write {
-    /// Returns the queries for the whole rows that it writes, or for the keys that it deletes. `query_width` is the number of columns of
-    /// an INSERT's own query.
+    /// Returns the queries for the whole rows that the statement writes, or for the keys that it deletes.
+    /// `query_width` is the number of columns of an INSERT's own query.
     pub(crate) fn queries(
         &self,
         table: &Table,
@@ -136,6 +139,7 @@ impl Write {
                 quoted(&self.table.name)
             )
         };
+
         let query = match (&self.action, &table.key) {
             (Action::InsertValues { columns: listed, rows }, _) => {
                 return values_queries(table, &targets(listed, rows[0].len(), columns)?, rows);
@@ -189,6 +193,7 @@ impl Parser<'_> {
                 action: Action::Delete { condition: self.condition()? },
             }
         };
+
         if self.take("on conflict") {
             return unsupported(
                 "ON CONFLICT is not supported: an INSERT always replaces the row with its primary key",
@@ -223,7 +228,7 @@ impl Parser<'_> {
 
     fn insert(&mut self) -> Result<Action> {
         let start = self.rest;
-        // A query can be in parentheses too.
+        // A parenthesis can also open a query, so the parser backs up if no list of columns follows.
         let columns = self.parenthesized(Self::identifier).unwrap_or_else(|_| {
             self.rest = start;
             Vec::new()

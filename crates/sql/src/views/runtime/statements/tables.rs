@@ -12,7 +12,8 @@ use crate::server::session::Session;
 use crate::views::statement::{CreateTable, Noun};
 use crate::views::{Body, Change, Table, View, ViewId};
 
-/// A query returns the times within other nested values as text, which could not be read back.
+/// Whether a table can have this column. Only arrays of scalars and JSON are accepted as nested types: a query returns
+/// the times within other nested values as text, which could not be read back.
 fn is_storable(column: &TypedColumn) -> bool {
     match &column.kind {
         Type::Array(item) => !matches!(**item, Type::Array(_) | Type::Map(..) | Type::Struct(_)),
@@ -36,6 +37,7 @@ impl Execution<'_> {
                 format!("relation \"{}\" already exists", name.name),
             );
         }
+
         self.check_may_create(&Table::default_topic(name))?;
         self.check_new_name(name).await?;
         let columns = self.typed_columns(create).await?;
@@ -43,6 +45,7 @@ impl Execution<'_> {
         for clause in &create.ignored {
             self.notices.push(format!("{clause} has no effect on a table."));
         }
+
         let table = Table { topic, topic_id: None, key: create.key.clone(), rules: create.rules.clone() };
         let view = View {
             id: ViewId(crate::clock_and_random::bits()),
@@ -59,26 +62,34 @@ impl Execution<'_> {
         self.change(Change::Create(Box::new(view)))
     }
 
-    /// The planner finds the types, as those of a row of defaults.
+    /// Returns the columns of a new table. The planner finds their types from a query that selects each column's
+    /// default.
     async fn typed_columns(&self, create: &CreateTable) -> Result<Vec<TypedColumn>> {
         let defaults =
             create.rules.iter().enumerate().map(|(index, rule)| format!("{} AS c{index}", rule.cast(None)));
         let query = format!("SELECT {}", Vec::from_iter(defaults).join(", "));
-        // A default runs with the permissions of each writer, and could copy what only they may read.
-        let is_query = |word: &str| ["select", "table"].iter().any(|own| word.eq_ignore_ascii_case(own));
+
+        // A subquery is refused, because a default runs with the permissions of each writer and could copy what only
+        // they may read.
+        let is_query =
+            |word: &str| ["select", "table"].iter().any(|keyword| word.eq_ignore_ascii_case(keyword));
         if crate::syntax::standard::tokens(&query).skip(1).any(|token| is_query(&query[token])) {
             return refuse("0A000", "cannot use subquery in DEFAULT expression".to_owned());
         }
+
         let in_utc = Session { time_zone: Default::default(), ..self.session.clone() };
         let mut columns = self.server.describe_query(&query, &create.columns, &in_utc).await?;
         if let Some(column) = columns.iter().find(|column| !is_storable(column)) {
             return refuse("0A000", format!("the column \"{}\" has a nested type: use jsonb", column.name));
         }
-        columns.iter_mut().for_each(|column| column.has_time_texts = false);
+        for column in &mut columns {
+            column.has_time_texts = false;
+        }
         Ok(columns)
     }
 
-    /// DROP TABLE must not drop a view, nor take what it cannot drop for missing.
+    /// Refuses DROP TABLE of a view. Also refuses it for a topic or a source of ksqlDB's dialect, which would
+    /// otherwise be reported as missing.
     pub(super) async fn check_is_own_table(&self, name: &Name) -> Result<()> {
         match self.views.named(name).filter(|view| self.session.sees_view(view, &self.views)) {
             Some(view) if noun_of(view) != Noun::Table => {
@@ -108,7 +119,8 @@ impl Execution<'_> {
         }
     }
 
-    /// Waits for each materialized view that the session may read. One that has stopped must not fail the scripts of others.
+    /// FLUSH: waits for each materialized view that the session may read. A view that has stopped gives only a notice,
+    /// so that it does not fail the scripts of other users.
     pub(super) async fn flush(&mut self) -> Result<()> {
         let views = self.server.views();
         for (view, body) in views.materialized() {
