@@ -53,6 +53,8 @@ use error::{CommandError, UsageError};
 use services::standalone;
 #[cfg(not(feature = "services"))]
 use without_services::{connect, demo, sql, standalone};
+// The crate has no code, and is a dependency only for the features that it turns on.
+use workspace_hack as _;
 
 fn main() -> ExitCode {
     heap::limit_arenas();

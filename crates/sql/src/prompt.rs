@@ -523,11 +523,24 @@ mod tests {
         let file = folder.path().join("all.sql");
         let text = "SELECT 'größe';";
         let utf16 = [0xfeff].into_iter().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect();
-        let latin1 = text.chars().map(|letter| u8::try_from(letter).unwrap()).collect();
-        for bytes in [text.into(), format!("\u{feff}{text}").into_bytes(), utf16, latin1] {
+        for bytes in [text.into(), format!("\u{feff}{text}").into_bytes(), utf16] {
             std::fs::write(&file, bytes).unwrap();
             let arguments = ["--file".to_owned(), file.display().to_string()];
             assert_eq!(Arguments::parse(&arguments).unwrap().execute.as_deref(), Some(text));
         }
+    }
+
+    #[test]
+    fn a_file_with_one_latin_1_byte_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("all.sql");
+        std::fs::write(&file, b"SELECT 'Z\xc3\xbcrich';\n-- M\xfcller\n").unwrap();
+
+        let arguments = ["--file".to_owned(), file.display().to_string()];
+        let Err(error) = Arguments::parse(&arguments) else { panic!("the file is accepted") };
+        assert_eq!(
+            error.to_string(),
+            format!("{}: line 2 is not valid UTF-8; save the file as UTF-8", file.display())
+        );
     }
 }

@@ -59,7 +59,7 @@ pub trait Aggregate: Send + Sync {
 }
 
 /// The parameters for instantiating an aggregate.
-pub struct Made<'a> {
+pub struct AggregateParameters<'a> {
     /// The types of the arguments that are columns.
     pub kinds: &'a [SqlType],
     pub result: &'a SqlType,
@@ -85,7 +85,7 @@ pub struct Definition {
     pub about: &'static str,
     /// Whether rows can be retracted.
     pub undoes: bool,
-    pub make: fn(&Made<'_>) -> Box<dyn Aggregate>,
+    pub make: fn(&AggregateParameters<'_>) -> Box<dyn Aggregate>,
 }
 
 const TABLES: &[&[Definition]] = &[collect::ALL, numeric::ALL, earliest_latest::ALL, topk::ALL];
@@ -148,7 +148,7 @@ mod tests {
             Some(if matches!(literal, Value::Boolean(_)) { SqlType::Boolean } else { SqlType::Integer })
         }));
         let (kinds, result) = resolved(name, &kinds).unwrap();
-        let made = Made {
+        let made = AggregateParameters {
             has_sessions: false,
             kinds: &kinds[..1],
             result: &result,

@@ -2,7 +2,7 @@
 //!
 //! The cases use them to check overload resolution, lazy evaluation and functions that fail. Their behaviour is inferred from the cases.
 
-use crate::aggregates::{Aggregate, Definition, Made};
+use crate::aggregates::{Aggregate, AggregateParameters, Definition};
 use crate::data::cast;
 use crate::data::types::SqlType;
 use crate::data::value::Value;
@@ -80,7 +80,7 @@ const fn aggregate(
     name: &'static str,
     signatures: &'static str,
     columns: usize,
-    make: fn(&Made<'_>) -> Box<dyn Aggregate>,
+    make: fn(&AggregateParameters<'_>) -> Box<dyn Aggregate>,
 ) -> Definition {
     Definition { name, signatures, columns, about: "", undoes: true, make }
 }
@@ -114,7 +114,7 @@ fn weight(values: &[Value]) -> i64 {
     values.iter().filter_map(|value| value.as_i64().or(value.as_str().map(|text| text.len() as i64))).sum()
 }
 
-fn total(made: &Made<'_>) -> Box<dyn Aggregate> {
+fn total(made: &AggregateParameters<'_>) -> Box<dyn Aggregate> {
     Box::new(Total { initial: weight(made.literals), trailing_constants: 0 })
 }
 

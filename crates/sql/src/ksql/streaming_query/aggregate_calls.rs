@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Scope;
-use crate::aggregates::{self, Aggregate, Made};
+use crate::aggregates::{self, Aggregate, AggregateParameters};
 use crate::budget::{self, Budget, Exceeded};
 use crate::data::cast::{Cast, widen};
 use crate::data::types::SqlType;
@@ -83,7 +83,7 @@ impl Used {
 
         let limit =
             properties.number(&format!("ksql.functions.{}.limit", name.to_lowercase()), 1000).max(0) as usize;
-        let made = Made {
+        let made = AggregateParameters {
             kinds: &wanted[..columns],
             result: &result,
             literals: &literals,

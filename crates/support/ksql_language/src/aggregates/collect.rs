@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Aggregate, Definition, Made};
+use super::{Aggregate, AggregateParameters, Definition};
 use crate::data::value::Value;
 
 /// Defines an aggregate of one column.
@@ -11,7 +11,7 @@ const fn definition(
     signatures: &'static str,
     about: &'static str,
     undoes: bool,
-    make: fn(&Made<'_>) -> Box<dyn Aggregate>,
+    make: fn(&AggregateParameters<'_>) -> Box<dyn Aggregate>,
 ) -> Definition {
     Definition { name, signatures, columns: 1, about, undoes, make }
 }

@@ -1,6 +1,6 @@
 //! EARLIEST_BY_OFFSET and LATEST_BY_OFFSET: the first or last values in the order of the topic.
 
-use super::{Aggregate, Definition, Made};
+use super::{Aggregate, AggregateParameters, Definition};
 use crate::data::types::SqlType;
 use crate::data::value::Value;
 
@@ -9,7 +9,7 @@ const SIGNATURES: &str = "(T) -> T; (T, BOOLEAN) -> T; (T, INT) -> ARRAY<T>; (T,
 const fn definition(
     name: &'static str,
     about: &'static str,
-    make: fn(&Made<'_>) -> Box<dyn Aggregate>,
+    make: fn(&AggregateParameters<'_>) -> Box<dyn Aggregate>,
 ) -> Definition {
     Definition { name, signatures: SIGNATURES, columns: 1, about, undoes: false, make }
 }
@@ -35,7 +35,7 @@ struct ByOffset {
 }
 
 impl ByOffset {
-    fn new(made: &Made<'_>, latest: bool) -> Self {
+    fn new(made: &AggregateParameters<'_>, latest: bool) -> Self {
         let count = made.literals.iter().find_map(|literal| match literal {
             Value::Integer(count) => Some((*count).max(1) as usize),
             _ => None,
@@ -46,7 +46,7 @@ impl ByOffset {
         Self { latest, count: count.unwrap_or(1), is_single, ignores_nulls }
     }
 
-    fn for_input(self, made: &Made<'_>) -> Box<dyn Aggregate> {
+    fn for_input(self, made: &AggregateParameters<'_>) -> Box<dyn Aggregate> {
         if made.has_sessions && made.plan_version.orders_session_rows() {
             Box::new(InSessions(self))
         } else {

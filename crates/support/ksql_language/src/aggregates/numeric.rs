@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::exact::Exact;
-use super::{Aggregate, Definition, Made};
+use super::{Aggregate, AggregateParameters, Definition};
 use crate::data::cast::convert;
 use crate::data::decimal::{Decimal, Rounding};
 use crate::data::types::SqlType;
@@ -19,7 +19,7 @@ const fn definition(
     signatures: &'static str,
     about: &'static str,
     undoes: bool,
-    make: fn(&Made<'_>) -> Box<dyn Aggregate>,
+    make: fn(&AggregateParameters<'_>) -> Box<dyn Aggregate>,
 ) -> Definition {
     Definition { name, signatures, columns: 1, about, undoes, make }
 }
@@ -113,7 +113,7 @@ impl Aggregate for Count {
 struct Sum(SqlType);
 
 impl Sum {
-    fn boxed(made: &Made<'_>) -> Box<dyn Aggregate> {
+    fn boxed(made: &AggregateParameters<'_>) -> Box<dyn Aggregate> {
         match made.result {
             SqlType::Double if made.retracts && made.plan_version.has_exact_sums() => Box::new(Exact::Sum),
             kind => Box::new(Self(kind.clone())),
@@ -207,7 +207,7 @@ struct Extreme {
 }
 
 impl Extreme {
-    fn for_input(self, made: &Made<'_>) -> Box<dyn Aggregate> {
+    fn for_input(self, made: &AggregateParameters<'_>) -> Box<dyn Aggregate> {
         if made.retracts { Box::new(RetractableExtreme(self)) } else { Box::new(self) }
     }
 }
@@ -315,7 +315,7 @@ fn deviation(moments: [f64; 3]) -> Option<f64> {
 }
 
 impl Moments {
-    fn boxed(statistic: Statistic, exact: Exact, made: &Made<'_>) -> Box<dyn Aggregate> {
+    fn boxed(statistic: Statistic, exact: Exact, made: &AggregateParameters<'_>) -> Box<dyn Aggregate> {
         if made.retracts && made.plan_version.has_exact_sums() {
             return Box::new(exact);
         }

@@ -1,6 +1,6 @@
 //! TOPK and TOPKDISTINCT: the greatest values, greatest first.
 
-use super::{Aggregate, Definition, Made};
+use super::{Aggregate, AggregateParameters, Definition};
 use crate::data::types::{Field, SqlType, shown};
 use crate::data::value::Value;
 use crate::error::{Error, Result};
@@ -55,7 +55,7 @@ struct Top {
 }
 
 impl Top {
-    fn new(made: &Made<'_>, distinct: bool) -> Self {
+    fn new(made: &AggregateParameters<'_>, distinct: bool) -> Self {
         let count = made.literals.last().and_then(Value::as_i64).unwrap_or(1).max(1) as usize;
         Self { count, distinct, has_columns: made.kinds.len() > 1 }
     }

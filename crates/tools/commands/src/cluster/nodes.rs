@@ -71,7 +71,7 @@ impl Quorum {
     fn read(file: &Path) -> Result<Self> {
         let settings = read_properties(file)?;
         let servers =
-            given.get("controller.quorum.bootstrap.servers").map(String::as_str).unwrap_or_default();
+            settings.get("controller.quorum.bootstrap.servers").map(String::as_str).unwrap_or_default();
         Ok(Self { servers: servers.split(',').map(|server| server.trim().to_owned()).collect() })
     }
 
