@@ -339,8 +339,11 @@ fn an_existing_cluster_enables_the_features_with_an_upgrade() {
 #[test]
 fn api_versions_and_default_features_equal_apache_kafkas() {
     let rig = single("");
-    let request =
-        ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
+    let request = ApiVersionsRequest {
+        client_software_name: "test".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
     let expected = [
         (1, include_str!("../../../foundation/protocol/testdata/api-versions-4.4.0-broker.txt")),
         (CONTROLLER, include_str!("../../../foundation/protocol/testdata/api-versions-4.4.0-controller.txt")),

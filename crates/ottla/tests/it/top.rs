@@ -23,8 +23,11 @@ struct Client {
 impl Client {
     fn connect(cluster: &Cluster, broker: i32, id: &str) -> Self {
         let mut connection = Connection::dial(&cluster.address(broker));
-        let request =
-            ApiVersionsRequest { client_software_name: "lib".into(), client_software_version: "1.5".into() };
+        let request = ApiVersionsRequest {
+            client_software_name: "lib".into(),
+            client_software_version: "1.5".into(),
+            ..Default::default()
+        };
         connection.ask_as::<_, ApiVersionsResponse>(Some(id), ApiKey::API_VERSIONS, 3, &request).unwrap();
         Self { id: id.to_owned(), connection }
     }

@@ -89,6 +89,5 @@ async fn a_legacy_encoding_is_read_once_it_is_named() {
     put(&worker, "cities", &config);
     std::fs::write(path("again.txt"), b"\xa3\xf3d\x9f\n").unwrap();
     std::fs::rename(path("again.txt"), path("in/again.txt")).unwrap();
-    let records = read_topic(node.servers(), "cities", 1).await;
-    assert_eq!(records[0].value.as_deref(), Some("Łódź".as_bytes()));
+    assert_eq!(read_topic(node.servers(), "cities", 1).await, ["Łódź"]);
 }

@@ -119,6 +119,7 @@ fn a_crashed_broker_stays_listed_for_transactional_librdkafka_producers() {
         let request = ApiVersionsRequest {
             client_software_name: software.to_owned(),
             client_software_version: "2.16.0".to_owned(),
+            ..Default::default()
         };
         let _: ApiVersionsResponse = connection.ask(ApiKey::API_VERSIONS, 3, &request).unwrap();
         let topics = Some(vec![MetadataRequestTopic { name: Some("t".to_owned()), ..Default::default() }]);
