@@ -142,6 +142,7 @@ async fn queries_return_what_postgresql_returns() {
         .await;
     client.expect_error("SELECT twice(n) FROM t", "22000", "overflows").await;
     client.expect_error("SELECT parse_date(g, 'yyyy') FROM t", "22000", "").await;
+    client.expect_error("SELECT date_trunc('day', 5)", "42000", "No function matches").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
