@@ -88,7 +88,8 @@ impl Cluster {
         Self::open(options.into(), EndpointType::Controller).await
     }
 
-    /// Validates the bootstrap list, and fetches the first metadata from brokers or from controllers.
+    /// Validates the bootstrap list, and fetches the first metadata. `endpoint_type` says whether the bootstrap
+    /// servers are brokers or controllers.
     pub(crate) fn open(
         mut options: Secured,
         endpoint_type: EndpointType,
@@ -157,7 +158,8 @@ impl Cluster {
         self.topic_with(name, 0, create, deadline).await
     }
 
-    /// Like [`Cluster::topic`], but also waits until the topic has at least `partitions` partitions.
+    /// Like [`Cluster::topic`], but also waits until the topic has at least `partitions` partitions. With `create`,
+    /// the broker may create a missing topic automatically. Gives up at `deadline`.
     pub(crate) async fn topic_with(
         &self,
         name: &str,
@@ -174,11 +176,14 @@ impl Cluster {
                 return Ok(topic.clone());
             }
 
+            // A failed refresh is retried like a missing topic. Its error is reported only if the time runs out.
             self.track(name);
             let refreshed = self.refresh_after(Some(metadata.version), create.then_some(name)).await;
             if let Some(topic) = self.metadata().topics.get(name) {
                 match topic.error {
                     _ if is_usable(topic) => return Ok(topic.clone()),
+
+                    // The topic has no error, so it is unusable because it has too few partitions.
                     code if code.is_none() && !has_warned => {
                         has_warned = true;
                         let (partition, count) = (partitions - 1, topic.partitions.len());

@@ -146,6 +146,8 @@ impl Connection {
             let secured = timeout(options.request_timeout, Box::pin(connector.secure(stream, address)))
                 .await
                 .map_err(|_| unavailable(&"the login timed out"))?;
+
+            // `renew_at` is the time at which the SASL login must be renewed, if there is one.
             let (transport, renew_at) = secured.map_err(|error| error.context(address))?;
 
             let reauthentication =

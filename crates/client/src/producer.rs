@@ -110,7 +110,8 @@ impl Producer {
         ProducerOptions::new(bootstrap_servers)
     }
 
-    /// Validates the options, connects to the cluster, and spawns the sender task.
+    /// Validates the options, connects to the cluster, and spawns the sender task. With a `transactional_id`, the
+    /// producer's batches are transactional.
     pub(crate) fn start(
         mut options: crate::Secured<ProducerOptions>,
         transactional_id: Option<String>,
@@ -122,6 +123,8 @@ impl Producer {
             let idempotent = options.validated()?;
             let cluster = security.attach(options.client.clone()).connect().await?;
 
+            // `lost_records` collects the failures of records whose result nobody awaits. A transactional producer
+            // does not use it, because its commit reports them.
             let lost_records = Arc::<LostRecords>::default();
             let settings = AccumulatorSettings {
                 batch_size: options.batch_size,
@@ -148,6 +151,7 @@ impl Producer {
                 lost_records,
             });
 
+            // `finished` becomes true when the sender task ends and so drops its exit guard.
             let (done, finished) = watch::channel(false);
             let sender = Sender::new(cluster.clone(), options.clone(), shared.clone());
             let exit_guard = SenderExitGuard { shared: shared.clone(), done };

@@ -215,7 +215,8 @@ impl ShareConsumer {
         }
         let deadline = Instant::now() + time.min(MAX_DURATION);
 
-        // The records of the last poll are settled first.
+        // The records of the last poll, which `delivery` holds, are settled first. A renewal extends a record's
+        // acquisition lock, and is sent at once so that the record can be returned again.
         self.accept_implicitly();
         if let Some(delivery) = &self.delivery {
             if delivery.has_unacknowledged() {

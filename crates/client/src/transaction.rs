@@ -148,6 +148,7 @@ impl crate::Secured<ProducerOptions> {
             ))));
         }
 
+        // The producer has no ID or epoch until `init_producer_id` gets them from the coordinator.
         let coordinator = Coordinator::new(cluster, CoordinatorType::Transaction, id.clone());
         let unassigned = ProducerIdAndEpoch { id: ProducerId::NONE, epoch: ProducerEpoch::NONE };
         let groups = HashMap::new();
@@ -208,6 +209,8 @@ impl TransactionalProducer {
         timeout: Duration,
         mut transform: impl FnMut(&ConsumerRecord) -> Vec<Record>,
     ) -> TransactionResult<usize> {
+        // An earlier call may have left a transaction open. It is aborted, unless its commit has begun, which is then
+        // completed.
         self.finish_previous().await?;
         // A commit that has just been completed may cover records that an earlier call rewound to.
         seek_all(consumer, &mut self.committed_positions);
@@ -221,6 +224,7 @@ impl TransactionalProducer {
         let written = self.begin().await?.write(rewind.consumer, &records, &mut transform).await;
         match written {
             Ok(()) => {
+                // With no positions left, dropping `rewind` moves nothing.
                 rewind.positions.clear();
                 self.committed_positions.clear();
                 Ok(records.len())
@@ -288,10 +292,13 @@ impl TransactionalProducer {
         self.producer.begin_epoch(self.producer_id_and_epoch);
     }
 
-    /// Commits or aborts with EndTxn. The response carries the producer epoch for the next transaction.
+    /// Commits with EndTxn if `committed` is true, and otherwise aborts. The response carries the producer epoch for
+    /// the next transaction.
     async fn end(&mut self, committed: bool) -> TransactionResult<()> {
         let operation = if committed { Operation::Commit } else { Operation::Abort };
         self.check_operation(operation)?;
+
+        // No transaction is open, or nothing was sent in it, so the coordinator has nothing to end.
         if matches!(self.state, TransactionState::Ready | TransactionState::Empty) {
             self.on_ended(committed);
             return Ok(());
@@ -464,6 +471,7 @@ impl Transaction<'_> {
             next_offsets.insert(partition, next);
         }
 
+        // If this call fails but its commit is completed later, `process` moves the consumer to these positions.
         let position = |(partition, next): (&TopicPartition, &OffsetAndMetadata)| {
             (partition.clone(), (consumer.polled_topic_id(partition), next.offset))
         };

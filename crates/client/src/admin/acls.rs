@@ -37,6 +37,7 @@ impl Admin {
         self.describe_acls_boxed(filter).await
     }
 
+    /// The body of `describe_acls`, as a boxed future. Returns the ACLs that `filter` selects, sorted.
     fn describe_acls_boxed(&self, filter: AclFilter) -> BoxFuture<'_, Result<Vec<Acl>>> {
         Box::pin(async move {
             let request = DescribeAclsRequest {

@@ -156,6 +156,7 @@ impl Admin {
         self.alter_config_boxed(resource_type, name, changes).await
     }
 
+    /// The body of `alter_config`, as a boxed future. Each of `changes` is the name of a config with its change.
     fn alter_config_boxed<'a>(
         &'a self,
         resource_type: ResourceType,
@@ -164,6 +165,7 @@ impl Admin {
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let config = |(name, change): &(String, ConfigChange)| {
+                // The numbers are the operation codes of IncrementalAlterConfigs. A deletion needs no value.
                 let (config_operation, value) = match change {
                     ConfigChange::Set(value) => (0, value.clone()),
                     ConfigChange::Delete => (1, String::new()),
@@ -183,6 +185,8 @@ impl Admin {
 
             let response =
                 self.send_config_request("altering configs", resource_type, name, &request).await?;
+
+            // The request names one resource, so the response has one row.
             let row = response.responses.into_iter().next();
             let row = row.ok_or_else(|| Error::Corrupt(format!("the response omits {name}")))?;
             Error::check(row.error_code, row.error_message)

@@ -79,7 +79,8 @@ pub(super) trait CoordinatorHandler: Sync {
 type PendingGroups = BTreeMap<String, Option<NodeId>>;
 
 impl Admin {
-    /// Runs the operation until every group has a result or `api_timeout` expires.
+    /// Runs the operation of `handler` until every group has a result or `api_timeout` expires. Returns the results by
+    /// group ID.
     pub(super) async fn call_coordinators<Q: CoordinatorHandler>(
         &self,
         groups: &[&str],
@@ -88,6 +89,8 @@ impl Admin {
         let timeout = self.cluster.options().api_timeout;
         let deadline = Instant::now() + timeout;
         let mut backoff = self.cluster.backoff();
+
+        // No group's coordinator is known yet, which `None` stands for.
         let mut pending: PendingGroups = groups.iter().map(|group| ((*group).to_owned(), None)).collect();
         let mut results = HashMap::new();
         let mut last_error = None;

@@ -22,6 +22,7 @@ impl Admin {
     /// # Errors
     /// If metadata cannot be fetched.
     pub async fn delete_records(&self, before: &BTreeMap<TopicPartition, Offset>) -> Result<Deleted> {
+        // A metadata refresh asks only for the tracked topics.
         for partition in before.keys() {
             self.cluster.track(&partition.topic);
         }
@@ -43,6 +44,7 @@ impl Admin {
             }
         }
 
+        // If the whole request to a leader fails, each of its partitions gets that error.
         for (leader, partitions) in by_leader {
             let response = self.delete_records_on_leader(leader, &partitions).await;
             deleted.extend(response.unwrap_or_else(|error| {
@@ -52,6 +54,8 @@ impl Admin {
         Ok(deleted)
     }
 
+    /// Sends DeleteRecords to one leader, with retries. Each partition comes with the offset before which its records
+    /// are deleted. Returns each partition's new low watermark, or its error.
     async fn delete_records_on_leader(
         &self,
         leader: NodeId,

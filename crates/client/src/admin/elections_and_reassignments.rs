@@ -56,6 +56,8 @@ impl Admin {
             };
             topics.map(topic).collect()
         });
+
+        // In the protocol, election type 0 is a preferred election and 1 is an unclean one.
         let request = ElectLeadersRequest {
             election_type: i8::from(election == ElectionType::Unclean),
             topic_partitions: by_topic,

@@ -167,7 +167,8 @@ impl Admin {
     }
 }
 
-/// Asks one broker for its groups. Fails if the broker's ListGroups version cannot express the filters.
+/// Asks one broker for its groups. `types` holds the group types that the request's `types_filter` has as text. Fails
+/// if the broker's ListGroups version cannot express the filters.
 async fn list_groups_on_broker(
     cluster: &Cluster,
     node: base::ids::NodeId,
@@ -184,8 +185,8 @@ async fn list_groups_on_broker(
         )));
     }
     if version < 5 && !request.types_filter.is_empty() {
-        // A broker without ListGroups v5 has only classic groups, so the filter can be dropped if it includes that
-        // type.
+        // A broker without ListGroups v5 has only classic groups, so the filter can be dropped if it includes the
+        // classic type, and at most the consumer type besides.
         let includes_classic = types.contains(&GroupType::Classic);
         if !includes_classic
             || types.iter().any(|group_type| ![GroupType::Classic, GroupType::Consumer].contains(group_type))

@@ -139,7 +139,8 @@ fn pending_partitions(
     partitions.iter().filter(|(partition, _)| pending(partition)).cloned().collect()
 }
 
-/// Sends one ListOffsets request to each leader, without retries.
+/// Sends one ListOffsets request to each leader, without retries. `isolation_level` is the protocol's code: 0 for
+/// `read_uncommitted`, and 1 for `read_committed`.
 pub(crate) async fn list_offsets_once(
     cluster: &Cluster,
     partitions: Vec<(TopicPartition, OffsetSpec)>,
@@ -171,12 +172,16 @@ pub(crate) async fn list_offsets_once(
             })
         });
     }
+
+    // Joining fails only if a task panicked or was cancelled. Its partitions are then missing from the result.
     while let Some(response) = requests.join_next().await {
         listed.extend(response.unwrap_or_default());
     }
     listed
 }
 
+/// Sends one ListOffsets request to `leader`. A partition whose lookup needs a newer version than the broker has gets
+/// an error of its own, and is left out of the request.
 async fn list_offsets_on_leader(
     cluster: &Cluster,
     leader: NodeId,
@@ -204,6 +209,8 @@ async fn list_offsets_on_leader(
     }
 
     let time = cluster.options().request_timeout;
+
+    // A replica ID of -1 tells the broker that a client asks, and not a follower.
     let request = ListOffsetsRequest {
         replica_id: -1,
         isolation_level,

@@ -77,6 +77,7 @@ impl Admin {
     /// # Errors
     /// If there is no active controller.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription> {
+        // The metadata log is partition 0 of its topic, and has no other partition.
         let partition = describe_quorum_request::PartitionData { partition_index: 0 };
         let topic =
             describe_quorum_request::TopicData { topic_name: TOPIC.to_owned(), partitions: vec![partition] };
@@ -103,6 +104,8 @@ impl Admin {
                 };
             listeners.map(endpoint).collect()
         };
+
+        // Only voters are given endpoints. Observers get an empty list.
         let voters = partition.current_voters.iter();
         Ok(QuorumDescription {
             leader: NodeId(partition.leader_id),

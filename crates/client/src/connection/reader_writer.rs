@@ -146,6 +146,7 @@ async fn read_frames(mut stream: impl AsyncRead + Unpin, shared: &Shared) -> Res
             })
         });
         match read.await {
+            // At least one byte was read.
             Ok(1..) => {}
             // With TLS 1.3, a server rejects the client's certificate after the handshake.
             Err(error)
@@ -155,6 +156,8 @@ async fn read_frames(mut stream: impl AsyncRead + Unpin, shared: &Shared) -> Res
                 return Err(security::Error::Authentication(reason).into());
             }
             Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Ok(error),
+
+            // The remaining cases are the end of the stream: a read of 0 bytes, or an unexpected EOF.
             // A SASL listener answers ApiVersions, and then closes at the first request that is not a login.
             _ if responses == 1 => {
                 return Ok(io::Error::other(

@@ -92,6 +92,7 @@ pub(super) fn fetch_request(
         });
     }
 
+    // The forgotten partitions are those that the broker is to remove from the fetch session.
     for (partition, topic_id) in data.forgotten {
         request.forgotten_topics_data.push(ForgottenTopic {
             topic: partition.topic.to_string(),

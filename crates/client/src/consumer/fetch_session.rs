@@ -58,6 +58,8 @@ impl FetchSessionHandler {
     /// Returns the request data that makes the session contain exactly these partitions.
     pub(super) fn build(&mut self, wanted: BTreeMap<TopicPartition, PartitionFetchData>) -> FetchRequestData {
         let (session_id, epoch) = (self.id, self.epoch);
+
+        // Epoch 0 is a full fetch, which lists every partition and so has none to forget.
         if epoch == 0 {
             self.session_partitions = wanted;
             let partitions =

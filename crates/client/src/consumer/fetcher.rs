@@ -134,6 +134,8 @@ impl Fetcher {
         };
         let mut wake = plan.wake.map_or(next_refresh, |at| at.min(next_refresh));
 
+        // The `unresolved` partitions get their position from ListOffsets, and the `committed` ones from the group's
+        // committed offsets.
         if !plan.unresolved.is_empty() {
             self.resolve(plan.unresolved);
         }
@@ -142,6 +144,8 @@ impl Fetcher {
         }
 
         for (node, wanted) in plan.fetches {
+            // A broker is in `omitted` if one of its partitions is paused or has a full buffer. That partition can
+            // only join the next Fetch, so this one must not wait long for data.
             let use_short_wait = plan.omitted.contains(&node);
             if let Some(at) = self.fetch(now, node, wanted, use_short_wait) {
                 wake = wake.min(at);
@@ -150,8 +154,9 @@ impl Fetcher {
         wake
     }
 
-    /// Sends a Fetch request to a broker, or connects to the broker first. If the broker is in backoff, sends nothing
-    /// and returns when the backoff ends.
+    /// Sends a Fetch request to a broker, or connects to the broker first. Does nothing while a request or a
+    /// connection attempt is in flight. If the broker is in backoff, sends nothing and returns when the backoff ends;
+    /// otherwise returns `None`. With `use_short_wait`, the broker may hold the request for at most `SHORT_WAIT`.
     fn fetch(
         &mut self,
         now: Instant,
@@ -181,6 +186,7 @@ impl Fetcher {
             return None;
         };
 
+        // The response is later compared with these position versions and offsets, to detect a seek in the meantime.
         let state = self.shared.state();
         let requested = wanted.iter().filter_map(|(partition, wanted)| {
             let version = state.partitions.get(partition)?.version;
@@ -293,7 +299,9 @@ impl Fetcher {
         }
     }
 
-    /// Moves each partition to its committed offset, or to its initial position if the group has none.
+    /// Moves each partition to its committed offset, or to its initial position if the group has none. `requested` has
+    /// each partition's position version at the time of the lookup. A partition that has been unassigned or
+    /// repositioned since then is skipped.
     fn on_committed(
         &mut self,
         requested: Vec<(TopicPartition, u64)>,
@@ -378,6 +386,8 @@ impl Fetcher {
             }
         };
 
+        // The session returns false after a top-level error, and the partitions are then ignored. An error of the
+        // session itself needs no backoff, because the full fetch that follows cures it.
         let code = response.error_code;
         if !broker_state.session.handle_response(code, response.session_id) {
             tracing::debug!(%node, %code, "fetch session begins anew");
@@ -454,6 +464,9 @@ impl Fetcher {
             if current.is_none() || current.as_ref() != requested.get(&partition) {
                 continue;
             }
+
+            // The data is also dropped if the consumer now knows the topic by another ID than the one requested, which
+            // means that the topic was re-created.
             if row.error_code.is_none() && !state.adopt_topic_id(&partition.topic, topic_id) {
                 continue;
             }
@@ -477,6 +490,7 @@ impl Fetcher {
         row: PartitionData,
     ) -> bool {
         match row.error_code {
+            // The leader sends the consumer to another replica (KIP-392). The ID is -1 if there is none.
             ErrorCode::NONE if row.preferred_read_replica >= 0 => {
                 let (preferred_replica, now) = (NodeId(row.preferred_read_replica), Instant::now());
                 assigned.set_preferred_replica(preferred_replica, now + self.options.client.metadata_max_age);
@@ -487,6 +501,8 @@ impl Fetcher {
             ErrorCode::NONE => {
                 assigned.high_watermark = Offset(row.high_watermark);
                 assigned.last_stable_offset = Offset(row.last_stable_offset);
+
+                // A diverging epoch, which is otherwise -1, means that the log was truncated below the fetch offset.
                 if row.diverging_epoch.epoch >= 0 {
                     self.on_truncated(partition, assigned, Offset(row.diverging_epoch.end_offset));
                 } else if let Err(error) = self.take_records(assigned, row) {
@@ -495,7 +511,8 @@ impl Fetcher {
                 }
                 false
             }
-            // A preferred read replica may lag behind the leader, so retry on the leader before resetting.
+            // A preferred read replica may lag behind the leader, so retry on the leader before resetting. The guard
+            // switches back to the leader, and is true if a preferred replica was in use.
             ErrorCode::OFFSET_OUT_OF_RANGE if assigned.clear_preferred_replica() => {
                 assigned.not_before = Some(Instant::now() + self.options.client.retry_backoff);
                 false

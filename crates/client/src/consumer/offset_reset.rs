@@ -75,6 +75,7 @@ fn parse_duration(text: &str) -> Option<Duration> {
                 return None;
             }
 
+            // The fraction of a second is padded with zeros to nine digits, which makes it nanoseconds.
             let nanos = format!("{fraction:0<9}").parse().ok()?;
             let part = Duration::new(whole.parse::<u64>().ok()?.checked_mul(*seconds)?, nanos);
             total = total.checked_add(part)?;

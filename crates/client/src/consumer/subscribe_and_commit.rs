@@ -196,7 +196,10 @@ impl Consumer {
     }
 
     /// Gives up all partitions: auto-commits, calls the listener, clears the subscription, and leaves the group.
+    /// `membership` says whether the member tells the coordinator that it leaves, or remains until its session times
+    /// out.
     async fn release(&mut self, membership: Membership, deadline: Instant) -> Result<()> {
+        // A consumer without a group has nothing to commit and nothing to leave.
         let Some(group_runtime) = &self.group_runtime else {
             self.clear_subscription();
             return Ok(());
@@ -222,6 +225,7 @@ impl Consumer {
             group_runtime.last_commit = None;
         }
 
+        // Wait until the member has left. Reaching the deadline first is not an error.
         if subscribed {
             group.update_member(|member| member.leave(membership));
             loop {

@@ -155,7 +155,8 @@ impl TopicPartitionState {
     }
 
     /// Appends the next buffered record to `records`, and returns whether there was one. The record is not returned by
-    /// value, because that would copy it several times.
+    /// value, because that would copy it several times. `limit`, if given, replaces the largest size in bytes that a
+    /// batch may decompress to.
     fn push_next(
         &mut self,
         records: &mut Vec<ConsumerRecord>,
@@ -297,10 +298,15 @@ impl SubscriptionState {
             let leader = metadata.leader(partition);
             plan.needs_metadata |= leader.is_none();
             let Some(leader) = leader else { continue };
+
+            // A topic that the consumer has no ID for is fetched under the ID in the cached metadata. The cache may
+            // describe a deleted topic, so a refresh must confirm that ID.
             let known_id = self.topics.get(&partition.topic).map(|topic| topic.id);
             let topic_id = known_id.unwrap_or_else(|| metadata.topic_id(&partition.topic));
             plan.needs_metadata |= known_id.is_none() && topic_id != TopicId::ZERO;
 
+            // `Missing` means that there is no position and `auto.offset.reset` is `none`. `resolving` is set while a
+            // lookup of the position is in flight. `source` is the preferred read replica, or else the leader.
             match assigned.position {
                 Position::Missing => {}
                 Position::Unresolved(spec) if !assigned.resolving => {

@@ -138,7 +138,9 @@ impl RecordAccumulator {
         }
     }
 
-    /// Appends a record for which the caller has reserved `reserved` bytes of buffer memory.
+    /// Appends a record for which the caller has reserved `reserved` bytes of buffer memory. `now` starts the linger
+    /// and delivery timeouts of a new batch, and `timestamp` is the record's. The result has the record's future, and
+    /// says whether to wake the sender.
     pub(crate) fn append(
         &mut self,
         record: &Record,
@@ -222,8 +224,9 @@ impl RecordAccumulator {
         Ok(queues.sticky.partition(&mut self.rng, || candidates(topic, indexes, all)))
     }
 
-    /// Removes the batches that are ready or expired at `now`, at most one ready batch per partition. The
-    /// sender calls this repeatedly until it returns no requests.
+    /// Removes the batches that are ready or expired at `now`, at most one ready batch per partition. The sender calls
+    /// this repeatedly until it returns no requests. With `skip_linger`, a batch need not wait for `linger.ms`.
+    /// `capacity` says whether a leader can take another request.
     pub(crate) fn drain(
         &mut self,
         now: Instant,
@@ -235,6 +238,7 @@ impl RecordAccumulator {
         let mut request_sizes: HashMap<NodeId, usize> = HashMap::new();
         let skip_linger = skip_linger || self.flushing > 0 || self.closed.is_some();
 
+        // Each drain starts one queue later, so that no partition is always the last to get room in a request.
         let count = self.queues.len();
         self.drain_index = if count == 0 { 0 } else { (self.drain_index + 1) % count };
         for step in 0..count {
@@ -245,7 +249,8 @@ impl RecordAccumulator {
                 continue;
             }
 
-            // The first batch must be due.
+            // The first batch must be due. `ready_at` returns `None` while that batch must wait for the response to
+            // another.
             queue.set_topic_id(metadata.topic_id(&queue.partition.topic), &self.settings);
             let front = &queue.queued[0];
             plan.wake_at(front.created + self.settings.delivery_timeout);
@@ -277,7 +282,8 @@ impl RecordAccumulator {
                 }
             }
 
-            // The batch's sequence numbers must be in order.
+            // The batch's sequence numbers must be in order. A gap is left by a batch that the broker refused and that
+            // was skipped, and is closed by renumbering the later batches where that is safe.
             queue.close_gaps();
             // Only the transaction coordinator can bump the epoch, so batches after a sequence gap fail.
             if self.settings.transactional && queue.needs_epoch_bump() {

@@ -210,6 +210,9 @@ impl ProducerBatch {
         let middle = self.record_count / 2;
         assert!(middle > 0, "a single-record batch cannot be split");
 
+        // `first` is the index of a half's first record. The two zeros are the serial number, which is replaced with
+        // the ID below, and the initial capacity. Each half continues the batch's history: its attempts, whether one
+        // of them may have been appended (`is_in_doubt`), and its sequence numbers.
         let mut halves = [0, middle].map(|first| {
             let half = Self::new(
                 self.partition.clone(),
@@ -239,6 +242,7 @@ impl ProducerBatch {
             half.record_count += 1;
         }
 
+        // The second half takes the whole memory reservation, which is released when that half completes.
         self.move_callbacks(&mut halves, middle);
         halves[1].reserved = self.reserved;
         self.outcome.split(middle, [halves[0].outcome.clone(), halves[1].outcome.clone()]);

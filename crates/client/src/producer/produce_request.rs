@@ -64,6 +64,8 @@ pub(super) fn produce_request(
         Acks::Leader => 1,
         Acks::All => -1,
     };
+
+    // The caller fills in the transactional ID.
     ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data }
 }
 
@@ -114,7 +116,8 @@ pub(super) fn batch_outcomes(
     batches.iter().map(outcome_of).collect()
 }
 
-/// Classifies the response for one batch by its error code.
+/// Classifies the response for one batch of `record_count` records by its error code. In the response and in the
+/// acknowledgement, -1 stands for an offset or a log append time that is not known.
 fn batch_outcome(row: PartitionProduceResponse, record_count: i32) -> BatchOutcome {
     let ack = |base_offset: i64| BatchAck {
         base_offset: Offset(base_offset),
@@ -130,6 +133,8 @@ fn batch_outcome(row: PartitionProduceResponse, record_count: i32) -> BatchOutco
         code @ ErrorCode::MESSAGE_TOO_LARGE => {
             BatchOutcome::TooLarge(Error::refused(code, row.error_message))
         }
+
+        // Splitting the batch helps only if some of its records are valid, or invalid for another reason.
         code @ ErrorCode::INVALID_RECORD if let [first, ..] = &row.record_errors[..] => {
             let reason = &first.batch_index_error_message;
             let with_same_reason =

@@ -196,12 +196,14 @@ impl Future for Delivery {
                 continue;
             }
 
+            // An observed result has reached the application, so dropping this delivery does not report it as lost.
             if let Some(result) = &state.result {
                 let result = result.clone();
                 self.is_observed = true;
                 return Poll::Ready(record_metadata(result, &self.partition, self.index, self.timestamp));
             }
 
+            // `self.waker` is the index of this future's waker in the batch's list, once the future has been polled.
             match self.waker {
                 Some(slot) => state.wakers[slot].clone_from(context.waker()),
                 None => {

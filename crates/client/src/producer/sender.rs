@@ -129,6 +129,8 @@ impl Sender {
 
             // A drain takes one batch per partition, so the loop ends only when a drain finds nothing to send.
             if plan.requests.is_empty() {
+                // The task also wakes for the next metadata refresh. `refresh_after` is the earliest time at which one
+                // may start.
                 let next_refresh = match (self.refreshing, stale) {
                     (true, _) => now + self.options.client.metadata_max_age,
                     (false, true) => self.refresh_after,
@@ -224,6 +226,7 @@ impl Sender {
         request.transactional_id.clone_from(&self.shared.transactional_id);
         let event_sender = self.event_sender.clone();
 
+        // Sending an event fails only if the sender task has ended, so that failure is ignored here and below.
         let version = match version_for(&connection, &request) {
             Ok(version) => version,
             Err(error) => {
@@ -333,9 +336,13 @@ impl Sender {
         match outcome {
             BatchOutcome::Delivered(ack) => self.finish(batch, Ok(ack)),
             BatchOutcome::Retry(error) => {
+                // A batch is in doubt if the broker may have appended it despite the error.
                 batch.is_in_doubt |= !error.code().is_some_and(precedes_append);
                 self.retry(batch, error);
             }
+
+            // A transactional producer cannot bump its own epoch. The batch is retried only if the transaction has not
+            // failed, and an earlier batch that is being retried or was skipped explains the gap.
             BatchOutcome::OutOfOrder(error) if self.shared.transactional_id.is_some() => {
                 let has_failed = self.shared.delivery_error().is_some();
                 if !has_failed && self.shared.accumulator().follows_gap(&batch) {
@@ -352,6 +359,9 @@ impl Sender {
                 self.retry(batch, error);
             }
             BatchOutcome::TooLarge(_) if batch.record_count() > 1 => self.split(batch),
+
+            // Records can be skipped if each may fail on its own: always outside a transaction, and inside one only if
+            // all were sent as skippable. Splitting isolates the invalid records, and `skip` fails only those.
             BatchOutcome::PartlyInvalid(_) if batch.can_skip_records() => self.split(batch),
             BatchOutcome::Invalid(error) if batch.can_skip_records() => self.skip(batch, error),
             BatchOutcome::TooLarge(error)

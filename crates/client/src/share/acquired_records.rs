@@ -73,8 +73,9 @@ impl Decoder {
         Self { decompressors: Decompressors::new(), check_crcs }
     }
 
-    /// Appends a partition's acquired records to `records`. Records before a corrupt batch are still
-    /// delivered.
+    /// Appends a partition's acquired records to `records`. `bytes` has the fetched batches, and `acquired` the ranges
+    /// of offsets in them that the leader has locked for this consumer. Returns the state of those offsets, and the
+    /// error if a batch is corrupt. Records before a corrupt batch are still delivered.
     pub(super) fn decode(
         &mut self,
         (key, partition): (PartitionKey, TopicPartition),
@@ -82,6 +83,7 @@ impl Decoder {
         mut acquired: Vec<AcquiredRecords>,
         records: &mut Vec<ShareRecord>,
     ) -> (AcquiredPartition, Result<()>) {
+        // Malformed ranges are dropped. The upper bound keeps `last_offset + 1` from overflowing.
         acquired.retain(|range| {
             0 <= range.first_offset && range.first_offset <= range.last_offset && range.last_offset < i64::MAX
         });
@@ -115,6 +117,7 @@ impl Decoder {
                     None => chunk.next(&mut position, &mut self.decompressors),
                 };
                 match read {
+                    // The record precedes the range, so this consumer has not acquired it.
                     Ok(Some(read)) if read.record.offset.0 < next => {}
                     Ok(Some(read)) if read.record.offset.0 > range.last_offset => {
                         ahead = Some(read);
@@ -122,6 +125,9 @@ impl Decoder {
                     }
                     Ok(Some(read)) => {
                         let offset = read.record.offset;
+
+                        // The offsets before this record have no data. `skip` with the outcome `None` acknowledges
+                        // them as a gap.
                         held.skip(next, offset.0 - 1, None);
                         held.records.push((offset, RecordStatus::Unacknowledged));
                         let record = read.into_record(&held.partition);

@@ -56,6 +56,7 @@ impl ShareFetchDriver {
                 self.refresh();
             }
 
+            // `is_open` means that the request continues a share session, and so must use that session's connection.
             for (node, is_open, request) in plan.requests {
                 let connection = self.connections.remove(&node).filter(|_| is_open);
                 let cluster = self.cluster.clone();
@@ -118,7 +119,10 @@ async fn send(
     Ok((connection, response))
 }
 
+/// Sends a ShareFetch request, and applies the leader hints of its response. Each row of the result has two outcomes:
+/// that of the acknowledgements which the request carried, and that of the fetch.
 async fn fetch(cluster: &Cluster, connection: &Connection, request: &ShareFetchRequest) -> Result<Response> {
+    // Mode 0 is the default, `batch_optimized`, which every version supports. Mode 1 is `record_limit`.
     if request.share_acquire_mode != 0
         && connection.version_of::<ShareFetchRequest>()? < FIRST_VERSION_WITH_ACQUIRE_MODE
     {

@@ -186,6 +186,7 @@ impl ShareConsumeState {
 
     /// Returns the requests to send now: at most one for each session that is idle.
     pub(super) fn plan(&mut self, now: Instant, metadata: &Metadata) -> RequestPlan {
+        // `is_complete` is false if the metadata lacks the name of an assigned topic ID.
         let (assigned, is_complete) = self.assigned(metadata);
         let mut plan = RequestPlan { needs_metadata: !is_complete, ..RequestPlan::default() };
 
@@ -222,6 +223,9 @@ impl ShareConsumeState {
                 continue;
             }
             let (options, member_id, is_open) = (&self.options, &self.member_id, session.is_open());
+
+            // A fetch is sent only if it can carry (piggyback) all queued acknowledgements. Otherwise those go first,
+            // alone.
             let request = match leaders.remove(node) {
                 Some(wanted) if session.can_piggyback(&wanted) => {
                     self.last_turn = Some(*node);
@@ -263,7 +267,7 @@ impl ShareConsumeState {
         self.lock_timeout = response.lock_timeout.or(self.lock_timeout);
         let mut session = self.sessions.remove(&node).expect("a request belongs to a session");
 
-        // Settle the acknowledgements that the request carried.
+        // Advance the session's epoch, and settle the acknowledgements that the request carried.
         let mut is_stale = false;
         let mut has_failed = false;
         for sent in session.advance() {

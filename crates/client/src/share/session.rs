@@ -79,7 +79,8 @@ impl ShareSession {
         })
     }
 
-    /// Builds a ShareFetch request for `wanted`, listing only the changes to the session.
+    /// Builds a ShareFetch request for `wanted`, listing only the changes to the session. The request carries the
+    /// queued acknowledgements, and the leader may hold it for `wait`.
     pub(super) fn fetch(
         &mut self,
         options: &ShareConsumerOptions,
@@ -105,6 +106,7 @@ impl ShareSession {
         });
         let forgotten = self.partitions.keys().filter(|key| !wanted.contains_key(key)).copied();
 
+        // The acquire mode is 1 for `record_limit`, and 0 for `batch_optimized`.
         let request = ShareFetchRequest {
             group_id: Some(options.group_id.clone()),
             member_id: Some(member_id.to_owned()),

@@ -89,6 +89,9 @@ impl CoordinatorHandler for Describe {
 
     const OPERATION: &'static str = "describing groups";
 
+    /// Describes `groups` on their coordinator `node`. ConsumerGroupDescribe is tried first. It knows only groups of
+    /// the consumer protocol, so a group that it does not find may be a classic one, and is asked for with
+    /// DescribeGroups. So are all groups if the broker does not support ConsumerGroupDescribe.
     async fn call(
         &self,
         cluster: &Cluster,

@@ -106,6 +106,8 @@ impl CoordinatorHandler for Fetch {
 
     const OPERATION: &'static str = "listing offsets of groups";
 
+    /// Fetches all committed offsets of `groups` from their coordinator `node`. In the request, `topics: None` asks
+    /// for every topic.
     async fn call(
         &self,
         cluster: &Cluster,
@@ -185,6 +187,8 @@ impl CoordinatorHandler for Commit<'_> {
 
     const OPERATION: &'static str = "altering offsets of a group";
 
+    /// Commits the offsets in `self.0` for each of `groups` on their coordinator `node`. The requests name no member,
+    /// because an admin client is not in the group.
     async fn call(
         &self,
         cluster: &Cluster,
@@ -253,6 +257,7 @@ impl CoordinatorHandler for Delete<'_> {
 
     const OPERATION: &'static str = "deleting offsets of a group";
 
+    /// Deletes the committed offsets of the partitions in `self.0`, for each of `groups` on their coordinator `node`.
     async fn call(
         &self,
         cluster: &Cluster,

@@ -90,6 +90,8 @@ impl CoordinatorHandler for List {
 
     const OPERATION: &'static str = "listing offsets of share groups";
 
+    /// Fetches the start offsets of `groups` from their coordinator `node`. In the request, `topics: None` asks for
+    /// every topic. A partition with an error is logged and left out.
     async fn call(
         &self,
         cluster: &Cluster,
@@ -109,6 +111,8 @@ impl CoordinatorHandler for List {
                         continue;
                     }
 
+                    // A negative number stands for an absent value. Without a start offset, the epoch and the lag are
+                    // left out too.
                     let is_started = row.start_offset >= 0;
                     offsets.push(SharePartitionOffset {
                         partition,
@@ -135,6 +139,7 @@ impl CoordinatorHandler for Alter<'_> {
 
     const OPERATION: &'static str = "altering offsets of a share group";
 
+    /// Sets the start offsets in `self.0` for each of `groups` on their coordinator `node`.
     async fn call(
         &self,
         cluster: &Cluster,

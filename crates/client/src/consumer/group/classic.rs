@@ -259,6 +259,8 @@ impl ClassicMember {
             return action;
         }
 
+        // `Wait(None)` waits without a deadline. `Describe` asks for the partition counts that the leader needs to
+        // compute the assignment.
         match &self.state {
             MemberState::Unjoined | MemberState::Failed(_) => Action::Wait(None),
             MemberState::Joining => match self.join_request() {
@@ -289,8 +291,9 @@ impl ClassicMember {
         }
     }
 
-    /// While unjoined or stable: handles a poll timeout, refreshes the pattern, and starts a join if one is
-    /// needed.
+    /// While unjoined or stable: handles a poll timeout, refreshes the pattern, and starts a join if one is needed.
+    /// Returns an action only if the topics must be listed for the subscription's pattern. A join is started by
+    /// changing the state.
     fn maybe_start_join(&mut self, now: Instant) -> Option<Action> {
         if !matches!(self.state, MemberState::Unjoined | MemberState::Stable) {
             return None;
@@ -303,6 +306,9 @@ impl ClassicMember {
                     group = self.group_id,
                     "the application did not poll within max.poll.interval.ms: leaving"
                 );
+
+                // The first argument says whether to send LeaveGroup. A static member, which has an instance ID, sends
+                // none.
                 self.leave_group(
                     self.options.group_instance_id.is_none(),
                     "consumer poll timeout has expired.",
@@ -320,6 +326,9 @@ impl ClassicMember {
         if self.state == MemberState::Stable && self.topics != self.joined {
             self.rejoin("the subscription has changed");
         }
+
+        // `is_ready` means that no rebalance event waits for the application. `prepare_join` queues the revocation
+        // that must precede the join, and returns true if there is nothing to wait for.
         let needs_join = subscribed && (self.state == MemberState::Unjoined || self.rejoin.is_some());
         if needs_join && self.application.is_ready() && self.prepare_join() {
             self.state = MemberState::Joining;

@@ -87,7 +87,10 @@ impl CommitTask {
         }
     }
 
-    /// Sends a commit, and retries it with backoff until `deadline`.
+    /// Sends a commit, and retries it with backoff until `deadline`. Without a deadline there is only one attempt.
+    ///
+    /// `assignment_epoch` identifies the assignment under which a group member commits, and is `None` for a commit
+    /// without a member ID. `automatic` marks an auto-commit, which is not retried for a deleted topic.
     async fn commit(
         &self,
         offsets: &mut TopicOffsets,
@@ -114,6 +117,8 @@ impl CommitTask {
                 return Err(error);
             }
             sleep_until(wake).await;
+
+            // A failed refresh is ignored, because the next attempt reports what is still wrong.
             if error.needs_metadata() {
                 let _ = self.cluster.refresh().await;
             }

@@ -197,6 +197,7 @@ impl ConsumerMember {
             return Action::Backoff;
         }
 
+        // The application is alive as long as it polls within `max.poll.interval.ms`.
         if !self.is_leaving() && !self.application.is_alive(now) {
             self.on_poll_timeout();
         }
@@ -315,6 +316,8 @@ impl ConsumerMember {
             instance_id: self.options.group_instance_id.clone(),
             ..Default::default()
         };
+
+        // The negative epochs are those that leave the group.
         if epoch < JOIN_GROUP_MEMBER_EPOCH {
             return request;
         }
@@ -324,7 +327,8 @@ impl ConsumerMember {
             SentFields { subscription: self.subscription.clone(), owned: Some(held.clone()) };
         let sent_fields = self.sent_fields.replace(current_fields);
 
-        // These settings never change, so only a full heartbeat carries them.
+        // `sent_fields` is now what the previous heartbeat carried. Without it, this is a full heartbeat. These
+        // settings never change, so only a full heartbeat carries them.
         if sent_fields.is_none() {
             request.rack_id = (!self.rack.is_empty()).then(|| self.rack.clone());
             request.rebalance_timeout_ms =
@@ -387,6 +391,8 @@ impl ConsumerMember {
         self.backoff_pending = true;
     }
 
+    /// Applies a heartbeat response: adopts its member epoch, interval and target assignment, or handles its error. A
+    /// response without an assignment leaves the target unchanged.
     fn on_heartbeat(&mut self, now: Instant, response: ConsumerGroupHeartbeatResponse) {
         match response.error_code {
             ErrorCode::NONE => {

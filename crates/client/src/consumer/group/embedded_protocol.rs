@@ -55,7 +55,8 @@ pub(super) fn subscription(
     encode(&message)
 }
 
-/// Decodes a member's JoinGroup metadata on the group leader.
+/// Decodes a member's JoinGroup metadata on the group leader. Unreadable user data is no error: the member's
+/// generation is then -1, which means unknown, and under the sticky assignor it owns nothing.
 pub(super) fn candidate(
     assignor: Assignor,
     id: String,

@@ -71,6 +71,8 @@ impl MembershipDriver {
                         () = self.refresh_missing_topics(last_refresh), if has_missing_topics => last_refresh = Instant::now(),
                     }
                 }
+
+                // The backoff ends early if the member starts to leave the group.
                 Action::Backoff => {
                     let wait = self.backoff.next();
                     tokio::select! { () = self.leaving() => {}, () = sleep(wait) => {} }
@@ -80,6 +82,9 @@ impl MembershipDriver {
                     let result = self.run_action(action).await;
                     tracing::trace!(?result, "group");
                     self.group.member().on_result(Instant::now(), result);
+
+                    // If the protocol is chosen automatically and the coordinator has rejected the consumer protocol,
+                    // the member switches to the classic one.
                     self.group.fall_back();
                 }
             }
@@ -120,6 +125,7 @@ impl MembershipDriver {
         let time = self.cluster.options().request_timeout;
         match action {
             Action::Join(request) => {
+                // The coordinator may hold a JoinGroup request for the whole rebalance timeout.
                 let rebalance_timeout = Duration::from_millis(request.rebalance_timeout_ms as u64);
                 let time = time.max(rebalance_timeout + JOIN_GROUP_TIMEOUT_LAPSE);
                 let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
@@ -138,6 +144,7 @@ impl MembershipDriver {
             }
             Action::Leave(identity) => self.leave(identity).await,
             Action::ListTopics => {
+                // `None` asks for all topics, and `false` forbids creating any.
                 let response = self.cluster.ask_metadata(None, false).await?;
                 let topics = response.topics.into_iter().filter(|topic| !topic.is_internal);
                 Ok(ActionResult::Topics(topics.filter_map(|topic| topic.name.map(Into::into)).collect()))
@@ -146,6 +153,8 @@ impl MembershipDriver {
                 Ok(ActionResult::PartitionCounts(self.fetch_partition_counts(topics).await?))
             }
             Action::Name(ids) => Ok(ActionResult::Names(self.resolve_topic_names(ids).await?)),
+
+            // `run` performs these two actions itself. They send no request.
             Action::Backoff | Action::Wait(_) => Ok(ActionResult::Done),
         }
     }

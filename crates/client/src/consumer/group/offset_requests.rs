@@ -113,12 +113,15 @@ impl Group {
         offsets: &mut TopicOffsets,
         assignment_epoch: Option<u64>,
     ) -> std::result::Result<(), CommitFailure> {
+        // `committer` fails if the member has lost that assignment or is rebalancing. An empty member ID with epoch -1
+        // is the protocol's form of a commit from outside the group.
         let (member_id, epoch) = match assignment_epoch {
             Some(assignment_epoch) => self.committer(assignment_epoch)?,
             None => (String::new(), -1),
         };
         let (node, connection) = self.coordinator.connection().await?;
 
+        // A version with topic IDs can be used only if the ID of every topic is known.
         let mut version = connection.version_of::<OffsetCommitRequest>()?;
         if !offsets.offsets.keys().all(|partition| offsets.topic_ids.contains_key(&partition.topic)) {
             version = version.min(FIRST_VERSION_WITH_TOPIC_IDS - 1);
@@ -146,11 +149,14 @@ impl Group {
         let response = connection.call_as(version, &request, cluster.options().request_timeout).await;
         let response = response.inspect_err(|_| self.coordinator.mark_unknown(node))?;
 
+        // The first error of any partition decides the outcome.
         let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         let Some(code) = rows.map(|row| row.error_code).find(|code| !code.is_none()) else { return Ok(()) };
         if is_coordinator_lost(code) || code == ErrorCode::REQUEST_TIMED_OUT {
             self.coordinator.mark_unknown(node);
         }
+
+        // The member reacts to the error, and returns whether only its epoch was stale, so that a retry can succeed.
         let can_retry =
             assignment_epoch.is_some() && self.update_member(|member| member.on_commit_error(code, epoch));
         Err(CommitFailure {
@@ -198,6 +204,9 @@ impl Group {
             .collect())
     }
 
+    /// Sends one OffsetFetch request to the coordinator. Returns each partition's committed offset, or `None` if it
+    /// has none. Where the version allows, the request demands stable offsets: none that an open transaction may still
+    /// change.
     async fn send_offset_fetch(
         &self,
         cluster: &Cluster,
@@ -284,7 +293,8 @@ fn commit_topics(offsets: &TopicOffsets) -> Vec<OffsetCommitRequestTopic> {
 /// One partition of an OffsetFetch response of any version: index, error, offset, leader epoch, metadata.
 type Row = (i32, ErrorCode, i64, i32, Option<String>);
 
-/// Returns the committed offsets in an OffsetFetch response of any version. Fails on the first error code.
+/// Returns the committed offsets in an OffsetFetch response of any version. A partition without one, which the
+/// response gives a negative offset, maps to `None`. Fails on the first error code.
 fn parse_offset_fetch(
     metadata: &Metadata,
     response: OffsetFetchResponse,

@@ -124,6 +124,7 @@ impl SubscriptionState {
         };
         tracing::warn!(%topic, %old_id, new_id = %id, "the topic was re-created: resetting its positions");
 
+        // All partitions of a re-created topic have the same initial position, so partition 0 stands for them all.
         let start = self.initial_position(&TopicPartition::new(topic.clone(), 0), reset);
         for (partition, assigned) in self.partitions.iter_mut().filter(|(key, _)| key.topic == *topic) {
             self.last_version += 1;

@@ -26,7 +26,8 @@ pub(super) fn assign(partition_counts: &PartitionCounts, members: &[&MemberSubsc
     let mut balance = Balance { members, assignments: vec![BTreeSet::new(); members.len()] };
     let owners = owners(partition_counts, members);
 
-    // An owner keeps a partition as long as it still subscribes to the topic.
+    // An owner, given as an index into `members`, keeps a partition as long as it still subscribes to the topic. A
+    // partition that two members claim in the same generation has no owner.
     for (partition, owner) in &owners {
         if let Some(index) = owner.filter(|index| members[*index].topics.contains(&partition.topic)) {
             balance.add(index, partition.clone());
@@ -44,6 +45,7 @@ pub(super) fn assign(partition_counts: &PartitionCounts, members: &[&MemberSubsc
         }
     }
 
+    // Each pass moves partitions away from overloaded members, and returns whether it moved any.
     while balance.improve() {}
 
     let mut assignments = empty_assignment(members);
