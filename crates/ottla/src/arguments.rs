@@ -266,6 +266,7 @@ impl Command {
             return Ok(Self::Server(ServerArguments::default()));
         };
         match first.as_str() {
+            // `ottla help COMMAND` means `ottla COMMAND --help`.
             "help" if rest.first().is_some_and(|word| !word.starts_with('-') && word != "help") => {
                 Self::parse(&[&arguments[..1], rest, &["--help".to_owned()]].concat())
             }
@@ -282,6 +283,8 @@ impl Command {
             EPHEMERAL_NODE if let Some((task, rest)) = rest.split_first() => {
                 Ok(Self::EphemeralNode { task: task.clone(), server: server(rest, Launcher::Plain)? })
             }
+
+            // Only the words before `--` are Ottla's. A `--help` after it belongs to the command to run.
             flag if flag.starts_with('-') && arguments.iter().any(|word| word == EPHEMERAL) => {
                 if asks_for_help(ephemeral::split_command(rest).0) {
                     return Ok(Self::Usage(EPHEMERAL_USAGE));
@@ -294,6 +297,9 @@ impl Command {
                 }
                 server(&arguments[1..], Launcher::Plain).map(Self::Server)
             }
+
+            // Some subcommands of `cluster` belong to the crate `commands`. The others, and any with `--dir`, run or
+            // control a local cluster.
             "cluster"
                 if rest.iter().any(|word| commands::CLUSTER_COMMANDS.contains(&word.as_str()))
                     && !rest.contains(&"--dir".to_owned()) =>
@@ -400,7 +406,7 @@ fn split_flag(argument: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// Parses the arguments of a command that starts a node.
+/// Parses the arguments of a command that starts a node. `launcher` records which command that is.
 fn server(arguments: &[String], launcher: Launcher) -> Result<ServerArguments, UsageError> {
     let mut server = ServerArguments { launcher, ..ServerArguments::default() };
     let mut rest = arguments.iter().map(String::as_str);

@@ -96,6 +96,8 @@ impl Arguments {
 
 /// Submits the connectors to the `ottla` that runs on this machine, or else to a node that is started for them.
 fn with_node(arguments: &[String]) -> Result<(), CommandError> {
+    // `node` has the arguments for the node, and `worker` the settings for Connect. A running `ottla` is reused only
+    // without overrides and worker settings, because it could not apply them.
     let Arguments { node, worker, files } = Arguments::parse(arguments)?;
     if node.overrides.is_empty()
         && worker.is_empty()
@@ -109,6 +111,8 @@ fn with_node(arguments: &[String]) -> Result<(), CommandError> {
 
     let mut settings = Settings::of(&node)?;
     settings.services.add_connect(worker);
+
+    // Connect forgets these connectors when it stops, unless it already has stored ones.
     settings.services.transient_connectors = true;
     let (node, services) = start_with_services(settings)?;
     let url = services.context.url("connect").expect("it was added");
@@ -144,6 +148,8 @@ fn submit(url: &str, files: &[String]) -> Result<(), CommandError> {
             .await
             .map_err(failed)?;
         let status = response.status();
+
+        // A body that is not JSON becomes null, and an error is then described by its status.
         let body: Json = serde_json::from_slice(&response.bytes().await.map_err(failed)?).unwrap_or_default();
         if status.is_success() {
             Ok(body)

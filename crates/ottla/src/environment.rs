@@ -128,6 +128,8 @@ impl Deployment {
         let in_container = variables.get(CONTAINER) == Some("true");
         let is_configured = !given.is_empty() || cluster_id.is_some() || is_bitnami || in_container;
         given.extend(overrides);
+
+        // `explicit` names the configs that the user has set, as opposed to the defaults that are added below.
         let explicit = given.keys().cloned().collect();
         if variables.get("KAFKA_OPTS").is_some_and(|options| options.contains("-javaagent")) {
             warnings.push(
@@ -136,6 +138,7 @@ impl Deployment {
             );
         }
 
+        // Without a configuration from the environment, no default is added and no directory is formatted here.
         if !is_configured {
             return Ok(Self { properties: given, explicit, format: None, warnings });
         }

@@ -101,6 +101,8 @@ fn refuse_other_encodings(command: Command) -> Result<Command, UsageError> {
     }
 }
 
+/// Runs the command, and returns the exit code of the process. A Connect worker or SQL server first turns on the
+/// allocator's small blocks, because decoding records makes many small allocations.
 fn run(command: Command) -> ExitCode {
     #[cfg(feature = "services")]
     #[expect(unsafe_code, reason = "the allocator reads its switch without synchronization")]
@@ -123,6 +125,9 @@ fn run(command: Command) -> ExitCode {
             ExitCode::SUCCESS
         }
         Command::Server(server) => node::run(&server, None),
+
+        // The `Child…` commands, the ephemeral supervisor and its nodes are processes that `ottla` starts for itself.
+        // A child node belongs to a local cluster or a demo, and runs until its parent closes its standard input.
         Command::ChildNode(file) => {
             let server = ServerArguments { file: Some(file), ..ServerArguments::default() };
             node::run(&server, Some(node::Parent::watch()))
@@ -143,6 +148,9 @@ fn run(command: Command) -> ExitCode {
         Command::PrintConfig(server) => exit_code(print_config(&server)),
         Command::Registry(arguments) => exit_code(standalone::registry(&arguments)),
         Command::Connect { name, arguments } => connect::run(&name, &arguments),
+
+        // These are `ottla topic`, `ottla group` and their kind. They are given the means to run a service without a
+        // node, and to review a node's configuration.
         Command::Commands(arguments) => commands::run(
             &arguments,
             |name, properties| standalone::web(name, properties).map_err(|error| error.to_string()),

@@ -116,7 +116,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Removes the settings of services from those of a node.
+    /// Removes the settings of services from those of a node. With `all_by_default`, every service runs unless
+    /// `ottla.services` is set, and SQL opens its PostgreSQL port without a setting.
     ///
     /// # Errors
     /// An unknown service, or one that this build lacks.
@@ -369,6 +370,9 @@ impl Context {
         };
         let listener = listener.map_err(|error| kind.failure(error))?;
 
+        // Companions are other services, or this process, that send requests to the service. If the service needs TLS
+        // or a login, they get a loopback listener of their own. A service that `acts_as_user` logs in to Kafka with
+        // its users' credentials, and gets none.
         let private = if self.has_companions && !kind.acts_as_user {
             access.listen_privately().map_err(|error| kind.failure(error))?
         } else {
@@ -376,6 +380,9 @@ impl Context {
         };
 
         let address = listener.local_addr().map_err(|error| kind.failure(error))?;
+
+        // `host` is the name under which an HTTPS listener is reached. The node's advertised host fits only the node's
+        // own certificate. The `kafkastore.` settings are those of the registry's Kafka client, not of its listener.
         let has_own_key =
             properties.keys().any(|name| name.contains("ssl.keystore.") && !name.starts_with("kafkastore."));
         let host = configured.filter(|_| access.scheme() == "https").and_then(|listeners| {
@@ -448,9 +455,12 @@ impl Services {
             return Ok(services);
         }
 
+        // Beside a broker, this waits until the service processes of a killed earlier node have exited. Each new
+        // process inherits the lock.
         let directory_lock = services.context.broker.and_then(|_| lock_directory(&services.context.data));
         services.context.monitor.set_memory_limit(plan.limits.memory());
         for (kind, properties) in plan.services {
+            // A service that `acts_as_user` logs in to Kafka with the credentials of its users.
             if kind.acts_as_user && !can_identify_users(&services.context, &properties) {
                 tracing::warn!(
                     "{} is not started: the cluster is secured and has no SASL listener for its users to log in to",
@@ -580,6 +590,7 @@ fn take_client(
         client.set(name, value).map_err(|error| rejected(name, error))?;
     }
 
+    // `set` returns false for a name that is no client setting, which then stays in `properties`.
     for (name, value) in properties.clone() {
         let Some(key) = name.strip_prefix(prefix) else { continue };
         let value = if key == "bootstrap.servers" { without_protocols(&value) } else { value };
@@ -588,6 +599,7 @@ fn take_client(
         }
     }
 
+    // SQL's `ksql.streams.` settings may hold security settings too. These apply to the client, and are not removed.
     for (name, value) in
         properties.iter().filter_map(|(name, value)| Some((name.strip_prefix("ksql.streams.")?, value)))
     {

@@ -113,7 +113,9 @@ fn run_prompt(arguments: &[String]) -> Result<bool, CommandError> {
     with_server(server, false, async |server: &str| prompt::run(arguments, server).await)
 }
 
-/// Runs an action against a SQL server: the given one, or one started for the purpose.
+/// Runs an action against a SQL server: the given one, or one started for the purpose. The action gets the server's
+/// URL, and returns whether it succeeded. With `prints_addresses`, the addresses of the started services are printed,
+/// and they include the console.
 fn with_server(
     server: Option<String>,
     prints_addresses: bool,
@@ -124,6 +126,8 @@ fn with_server(
         return Ok(runtime.block_on(action(&server)));
     }
 
+    // If a broker already listens on the default address, only the services are started, and otherwise a node too. The
+    // `false` arguments mean that no service runs by default, and that the cluster may have other services.
     let (node, services) = if listens(KAFKA) {
         let names = if prints_addresses { "registry,sql,console" } else { "registry,sql" };
         let mut properties = [("ottla.services".to_owned(), names.to_owned())].into();

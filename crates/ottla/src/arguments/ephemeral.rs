@@ -64,10 +64,13 @@ impl EphemeralArguments {
         }
     }
 
+    /// Parses the options, without the command to run. `--ephemeral` itself may stand anywhere among them, and is
+    /// skipped.
     pub(super) fn parse_options(options: &[String]) -> Result<Self, UsageError> {
         let mut parsed = Self { nodes: 1, ..Self::default() };
         let mut rest = options.iter().map(String::as_str).filter(|word| *word != EPHEMERAL);
         while let Some(argument) = rest.next() {
+            // `attached` is the value in `--flag=value`. Otherwise a flag's value is the next argument.
             let (flag, attached) = split_flag(argument);
             let mut value = || attached.or_else(|| rest.next());
             let needs = |expected| UsageError::InvalidValue { flag: flag.to_owned(), expected };

@@ -133,6 +133,7 @@ pub(super) fn add_tls(
         }
     }
 
+    // A TLS listener without SASL makes client certificates required by default.
     let without_sasl = listeners::with_protocol(given, |protocol| protocol == SecurityProtocol::Ssl);
     let default = (!without_sasl.is_empty()).then_some("required");
     if let Some(mode) = variables.get("KAFKA_TLS_CLIENT_AUTH").or(default) {
@@ -166,9 +167,14 @@ pub(super) fn add_sasl(
     let mut scram_users = Vec::new();
     for listener in sasl_listeners {
         let prefix = format!("listener.name.{}", listener.to_lowercase());
+
+        // The role says who connects to the listener: clients, other brokers, or the nodes to a controller.
         let role = Role::of(&listener, given);
         for mechanism in mechanisms(given, &prefix, role) {
             let key = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
+
+            // Only a SCRAM mechanism has a hash, so below `hash.is_none()` means PLAIN. Other mechanisms are left to
+            // the user.
             let hash = Hash::from_name(&mechanism);
             if hash.is_none() && mechanism != "PLAIN" {
                 continue;
@@ -183,6 +189,8 @@ pub(super) fn add_sasl(
                 continue;
             }
 
+            // `own` is the login with which nodes connect to the listener, and `clients` has the logins of
+            // applications.
             let (own, clients) = (role.login(variables), role.clients(variables)?);
             // A SCRAM credential is valid on every listener, so the nodes' own login gets a credential only for the
             // mechanism that they use.
@@ -196,6 +204,7 @@ pub(super) fn add_sasl(
                 continue;
             }
 
+            // PLAIN lists its users in the JAAS entry. SCRAM's users are stored in the metadata instead.
             if !has_own_jaas_file {
                 set_default(
                     given,

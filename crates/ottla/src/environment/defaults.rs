@@ -34,6 +34,8 @@ pub(super) fn add_listeners(given: &mut Properties, in_container: bool, is_bitna
     if has_roles || given.contains_key("listeners") {
         set_default(given, "controller.listener.names", "CONTROLLER");
     }
+
+    // The rest adds a controller listener, if the user has set listeners but neither roles nor such a listener.
     if has_roles || !given.contains_key("listeners") || controller_port(given).is_some() {
         return;
     }

@@ -74,6 +74,8 @@ pub(super) fn prepare(options: &FormatOptions, config: &NodeConfig) -> Result<()
         check_new(path)?;
     }
 
+    // A node with `process.roles` may be one of several, which must agree on the id. Any other node is a cluster of
+    // its own.
     let cluster_id = match &options.cluster_id {
         Some((_, id)) => id.clone(),
         None if options.has_roles => DEFAULT_CLUSTER_ID.to_owned(),
@@ -94,6 +96,8 @@ pub(super) fn prepare(options: &FormatOptions, config: &NodeConfig) -> Result<()
         voters,
         ignore_formatted: true,
     };
+
+    // `drop` discards the progress messages of the formatting.
     let (users, now) = (users.collect::<Vec<_>>(), SystemClock::start().now().wall);
     format.run_with_users(&users, &OsDisk, now, &mut SystemRandom, &mut drop)?;
     tracing::info!(path = config.log_dirs.join(","), cluster = format.cluster_id, "formatted");
@@ -149,7 +153,8 @@ fn check_new(path: &Path) -> Result<(), FormatError> {
     Ok(())
 }
 
-/// Returns the voters with which a new node is formatted.
+/// Returns the voters with which a new node is formatted. `Configured` stands for those of `controller.quorum.voters`,
+/// and `Unknown` for a node that learns the voters from the leader.
 fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<InitialVoters, FormatError> {
     if !config.voters.is_empty() {
         return match options.initial_controllers.is_empty() {
@@ -175,11 +180,13 @@ fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<Initia
         return Ok(InitialVoters::These(voters.into_iter().collect()));
     }
 
+    // The node founds a cluster as its only voter. With `process.roles` set it warns, because nothing proves that the
+    // cluster does not exist yet.
     if !options.has_roles || founding::is_only_controller(config) {
         if options.has_roles {
             founding::warn(config);
         }
-        // The directory gets its id when it is formatted.
+        // `MIGRATING` is a placeholder: the directory gets its id when it is formatted.
         let key = ReplicaKey::new(config.node_id, DirectoryId::MIGRATING);
         let voter = Voter { key, endpoints, kraft_versions: KRAFT_VERSIONS };
         return Ok(InitialVoters::These([voter].into_iter().collect()));

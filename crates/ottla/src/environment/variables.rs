@@ -93,6 +93,8 @@ impl Variables {
 
         // A default configuration is given one key at a time, to learn whether the node knows that key.
         let mut probe = NodeConfig::parse(NodeConfig::complete(Properties::new()).0)?;
+
+        // `key` is the config's name, and `name` that of the variable which sets it.
         for (key, (name, value)) in configs {
             let key = restore_listener_name(key, &listener_names);
             if ["node.id.command", "broker.id.command", "controller.quorum.voters.command"].contains(&&*key) {

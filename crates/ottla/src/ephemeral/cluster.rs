@@ -199,8 +199,12 @@ impl Cluster {
         2 * running > controllers.len()
     }
 
+    /// Starts the process of node `id` without waiting for it. `task` is the node's instruction, passed as JSON. A
+    /// thread reads the node's report from its standard output, for `wait_until_serving`.
     fn spawn(&mut self, id: u16, task: &Task) -> Result<(), EphemeralError> {
         let mut overrides = self.overrides.clone();
+
+        // Only one node runs the services. Their default goes first, so that the user's overrides win.
         if id != SERVICES_NODE {
             overrides.push("ottla.services=none".to_owned());
         } else if cfg!(feature = "services") {
@@ -233,6 +237,8 @@ impl Cluster {
         });
 
         let mut process = Process { child, is_paused: false, starting: Some(receiver) };
+
+        // The node learns the addresses of the cluster's services on its standard input.
         if let Some(urls) = &self.service_urls {
             process.publish(urls);
         }
@@ -259,6 +265,8 @@ impl Cluster {
                         return Err(EphemeralError::Topic { name, reason });
                     }
                     Err(TryRecvError::Empty) => waiting_for = Some(id),
+
+                    // The node's output has ended without a report, which means that the node has exited.
                     Err(TryRecvError::Disconnected) => {
                         *slot = None;
                         return Err(EphemeralError::Exited { id, log: log(id) });

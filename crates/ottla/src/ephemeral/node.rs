@@ -61,7 +61,8 @@ pub(super) struct Urls {
     console_url: Option<String>,
 }
 
-/// Runs the node until its supervisor ends.
+/// Runs the node until its supervisor ends. `task` is the supervisor's instruction, as JSON. The node reports on
+/// standard output, in one line of JSON, that it serves or that a topic was refused.
 pub fn run(arguments: &ServerArguments, task: &str) -> Result<(), CommandError> {
     let task: Task = serde_json::from_str(task)
         .map_err(|error| CommandError::Ephemeral(EphemeralError::Prepare(error.to_string())))?;
@@ -69,7 +70,8 @@ pub fn run(arguments: &ServerArguments, task: &str) -> Result<(), CommandError> 
     logging::start();
 
     let mut settings = Settings::of(arguments)?;
-    // A directory that the user names is kept.
+    // Fsyncs are skipped only if all data is in the cluster's temporary directory. A directory that the user names is
+    // kept.
     let is_temporary = |directory: &String| Path::new(directory).starts_with(&task.directory);
     if settings.config.log_dirs.iter().all(is_temporary) && is_temporary(&settings.config.metadata_log_dir) {
         storage::disk::os::skip_syncs();
@@ -81,6 +83,8 @@ pub fn run(arguments: &ServerArguments, task: &str) -> Result<(), CommandError> 
 
     let mut warnings = settings.config.warnings();
     let (node, services) = start_with_services(settings)?;
+
+    // The services were to use their default ports, so the user is told of each that was taken.
     if task.first_service_port.is_none() {
         warnings.extend_from_slice(services.context.displaced());
     }

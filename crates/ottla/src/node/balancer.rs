@@ -72,6 +72,8 @@ impl BalancerThread {
 
 /// Runs a round of the balancer in each interval. `configured` is notified when the broker's configs change.
 async fn run(broker: &Broker, target: &Target, configured: &Notify) {
+    // `kept` is the balancer of the earlier rounds, and `problems` has those that were last reported to the health
+    // model.
     let mut kept = None::<Balancer>;
     let mut problems = Vec::new();
     loop {
@@ -119,6 +121,8 @@ async fn run(broker: &Broker, target: &Target, configured: &Notify) {
         let log = |text: &str| tracing::info!("balancer: {text}");
         let round =
             async { balancer.round_while(session.admin().await?, broker.node(), log, is_enabled).await };
+
+        // A round without an error gives no lines, which clears the reported problems.
         let message = round.await.err().map(|error| error.message).unwrap_or_default();
         report(broker, &mut problems, message.lines().map(|line| format!("balancer: {line}")).collect());
     }

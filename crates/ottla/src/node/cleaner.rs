@@ -142,6 +142,7 @@ impl CleanerThreads {
             false => 0,
         };
 
+        // All threads share one throttle. A shorter `log.cleaner.backoff.ms` also applies to a wait in progress.
         let throttle = Arc::new(Mutex::default());
         let rescheduled = waker.clone();
         broker.on_configured(Box::new(move |config, _| rescheduled.scan_within(backoff(config))));
@@ -301,6 +302,7 @@ impl Cleaner {
         throttler: &mut impl Throttler,
     ) -> Result<(), CleanError> {
         thread::scope(|scope| {
+            // The channel has no capacity, so the writer is at most one segment ahead of the swap.
             let (sender, receiver) = sync_channel(0);
             let swapping = thread::Builder::new().name(format!("log-cleaner-sync-{}", self.index));
             let swap_all = move || receiver.into_iter().try_for_each(|segment| cleaning.swap(segment));

@@ -69,6 +69,8 @@ impl Admission {
             Err(error) => return error.into(),
         };
 
+        // A connection may be evicted to make room for a newer one, even during its handshake. `principal` is that of
+        // the client's certificate, if it has one and the listener does not use SASL.
         let admitted = tokio::select! {
             admitted = Box::pin(self.admit(stream, peer)) => admitted,
             () = slot.evicted() => Err(Closed::Idle),
@@ -99,6 +101,8 @@ impl Admission {
                 "TLS",
                 "the client speaks TLS, but the listener does not; correct security.protocol",
             ),
+
+            // A frame limit other than that of requests is the one that applies during a SASL login.
             Closed::Frame(FrameError::TooLarge { size, limit }) if limit != limits.request_max_bytes => self
                 .reject(
                     peer,

@@ -81,6 +81,11 @@ impl MetadataThread {
     }
 }
 
+/// The body of the metadata thread: drives `metadata` until `Command::Stop`, and sleeps on `parking` while there is no
+/// work. `serving` is notified once the node is ready for clients.
+///
+/// A hand-over is the graceful part of a shutdown: the broker requests a controlled shutdown, and then an active
+/// controller resigns.
 fn run(
     mut metadata: Metadata,
     parking: &Parking,
@@ -101,6 +106,8 @@ fn run(
                 metadata.begin_hand_over();
                 handing_over = Some(done);
             }
+
+            // No command is waiting.
             Err(_) => {}
         }
 

@@ -109,6 +109,7 @@ impl Shared {
             Err(_) => return Err(Unavailable("the schema registry has not started".to_owned())),
         };
 
+        // The search starts at the preferred endpoint. Each failure moves that preference on, also for later calls.
         let first = self.preferred.load(Ordering::Relaxed);
         let mut index = first;
         let mut causes = Vec::new();

@@ -63,11 +63,14 @@ impl NodeSecurity {
             load_keys(validator).await?;
         }
 
+        // Dynamic configs may name files only in these directories.
         let allowed_paths = files
             .directories()
             .into_iter()
             .chain(all.list(ALLOWED_PATHS).into_iter().map(PathBuf::from))
             .collect();
+
+        // `accepted` has the inputs of the state in use, and `attempted` those of the last load, even a failed one.
         let accepted = Mutex::new((settings.clone(), files.contents()));
         let (current, attempted) = (RwLock::new(Arc::new(loaded)), Mutex::new((settings, files)));
         let security = Arc::new(Self {
@@ -80,6 +83,7 @@ impl NodeSecurity {
             clock,
         });
 
+        // The key stores are passed on to the node's own clients, its HTTPS ports and its services.
         security.publish_stores(&security.attempted.lock());
         Ok(security)
     }
@@ -112,9 +116,12 @@ impl NodeSecurity {
         let mut keys_loaded_at = Instant::now();
         let mut has_failed = false;
         loop {
+            // The check runs after a config change, or else once the interval has passed.
             let _timed_out = tokio::time::timeout(CHECK_INTERVAL, configured.notified()).await;
             self.reload(&broker.layers()).await;
 
+            // The validators check OAUTHBEARER tokens. Their signing keys are fetched again if one of them needs that,
+            // or if the last fetch failed, but at most once in `KEY_REFRESH_MIN`.
             let current = self.current();
             let age = keys_loaded_at.elapsed();
             if age < KEY_REFRESH_MIN

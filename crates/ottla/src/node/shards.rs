@@ -76,7 +76,8 @@ impl SyncRequest {
 }
 
 impl ShardThreads {
-    /// Starts `count` shards for log directory `dir`. A shard wakes `cleaner` when a log becomes compacted.
+    /// Starts `count` shards for the log directory with the index `dir`. A shard wakes `cleaner` when a log becomes
+    /// compacted. `awaited` runs and tracks the fsyncs that requests wait for.
     ///
     /// # Errors
     /// A thread cannot be spawned.

@@ -12,7 +12,8 @@ use commands::migrate::{NodeReview, Origin};
 use super::Settings;
 use crate::services::Plan;
 
-/// Returns what would stop the start, and what would be ignored.
+/// Returns what would stop the start (`refusals`), and what would be ignored (`differences`). `origin` says whether
+/// the settings come from a file, or from a running broker's description of its configs.
 pub fn review(given: Properties, origin: Origin) -> NodeReview {
     let mut review = NodeReview::default();
     let config = match validate(given, origin) {
@@ -23,6 +24,7 @@ pub fn review(given: Properties, origin: Origin) -> NodeReview {
         }
     };
 
+    // `unbuilt_security` lists the security settings that Ottla does not implement.
     review.refusals.extend(unbuilt_security(&config));
     review.differences.extend(config.warnings());
     review

@@ -73,6 +73,8 @@ struct Connect {
     is_transient: bool,
 }
 
+/// Builds the Connect service from its `properties`, with defaults from the node's `context`. `access` has the TLS and
+/// login rules of its listener.
 fn build(
     context: &Context,
     mut properties: Properties,
@@ -84,12 +86,16 @@ fn build(
     if let Some(host) = context.bound(KIND.name).and_then(|bound| bound.host.clone()) {
         properties.entry("rest.advertised.host.name".to_owned()).or_insert(host);
     }
+
+    // `is_only` means that these are the only services of the cluster. Otherwise the workers of several nodes share a
+    // group.
     if !context.is_only {
         properties.entry("group.id".to_owned()).or_insert_with(|| "ottla-connect".to_owned());
         // In a configured cluster, connectors read files and the environment only if the operator says so.
         properties.entry("config.providers".to_owned()).or_default();
     }
 
+    // If the node has users or TLS, connectors are denied access to the node's own files.
     if context.users.is_some() || !context.https.is_empty() {
         path_policy::deny(files_of_node(context));
     }

@@ -20,6 +20,8 @@ pub const KIND: Kind = Kind {
     build,
 };
 
+/// Builds the registry service from its `properties`. `access` has the TLS and login rules of its listener. An unknown
+/// setting is only warned of, unless it would restrict access.
 fn build(
     context: &Context,
     mut properties: Properties,

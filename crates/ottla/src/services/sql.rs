@@ -70,6 +70,8 @@ struct Sql {
     is_only: bool,
 }
 
+/// Builds the SQL service from its `properties`, with defaults from the node's `context`. `access` has the TLS and
+/// login rules of its listener.
 fn build(
     context: &Context,
     mut properties: Properties,
@@ -82,6 +84,9 @@ fn build(
 
     let has_host = context.bound(KIND.name).is_some_and(|bound| bound.host.is_some());
     let memory = crate::memory_limit::total().map(|total| total.min(crate::allocator::limit()));
+
+    // A default of `None` is not set. `is_only` means that these are the only services of the cluster. Pull queries
+    // get an eighth of the memory.
     let defaults = [
         ("ksql.query.pull.shared.memory.bytes", memory.map(|bytes| (bytes / 8).to_string())),
         ("ksql.advertised.listener", context.public_url(KIND.name).filter(|_| has_host)),

@@ -56,7 +56,8 @@ pub fn web(name: &str, properties: Properties) -> Result<(), CommandError> {
     run(vec![(if name == web::PROXY.name { &web::PROXY } else { &web::CONSOLE }, properties)])
 }
 
-/// Parses the command line of a service. Returns the properties and the value of `--registry`.
+/// Parses the command line of a service. Returns the properties and the value of `--registry`. `servers_key` is the
+/// service's setting for bootstrap servers, which a bare argument sets unless it names a file.
 fn parse(
     arguments: &[String],
     servers_key: &str,
@@ -71,6 +72,8 @@ fn parse(
         let mut address = || rest.next().cloned().ok_or_else(|| UsageError::MissingAddress(argument.clone()));
         match argument.as_str() {
             "--listen" => overrides.push(("listeners".to_owned(), address()?)),
+
+            // The default port tells which service this is. Only the SQL server takes `--registry`.
             "--registry" if default_port == sql::KIND.port => registry = Some(address()?),
             "--set" => {
                 let (name, value) =
@@ -107,6 +110,8 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
     crate::node::logging::start();
     crate::node::open_file_limit::raise();
 
+    // `false`: the cluster may have other services than these. With several services here, each may have to send
+    // requests to another, which is what `has_companions` says.
     let mut context = Context::new("127.0.0.1:9092", DATA, false);
     context.has_companions = services.len() > 1;
     let cluster = services
@@ -125,6 +130,8 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
 
     let serve = || -> Result<(), ServiceError> {
         let mut running = Vec::new();
+
+        // Starting a service returns a future that stops it when awaited.
         for ((listener, service), runtime) in prepared.into_iter().zip(&runtimes) {
             let stop = runtime.block_on(async {
                 let listener = tokio::net::TcpListener::from_std(listener).map_err(ServiceError::Io)?;

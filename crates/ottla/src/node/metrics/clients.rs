@@ -77,6 +77,8 @@ struct AnyValue {
 
 type Labels = BTreeMap<String, Arc<str>>;
 
+/// Adds the gauges and sums that clients have pushed, labelled with each client's ids. A payload that cannot be
+/// decoded and a value that is not finite are skipped.
 pub(super) fn add(page: &mut Page, clients: &[Pushed]) {
     let mut families: BTreeMap<String, BTreeMap<Labels, f64>> = BTreeMap::new();
     for client in clients {

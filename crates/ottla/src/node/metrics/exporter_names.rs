@@ -118,6 +118,8 @@ impl Naming {
         Ok(namings)
     }
 
+    /// Adds the metrics of this naming to `page`, which must already have Ottla's own. `alias` copies one of Ottla's
+    /// families under the other exporter's name.
     pub(super) fn add(self, page: &mut Page, broker: &Broker) {
         let image = broker.image();
         if self == Self::KafkaExporter {
@@ -140,6 +142,8 @@ impl Naming {
             JMX_OF_CONTROLLER.iter().filter(|_| broker.controller().active() == broker.node());
         for (own, name) in JMX.iter().chain(of_controller) {
             let family = alias(page, own, name);
+
+            // Under Confluent's rules, a counter becomes a gauge whose name ends in `persec`.
             if self == Self::Confluent && std::mem::take(&mut family.is_counter) {
                 family.name += "persec";
             }

@@ -67,12 +67,15 @@ impl Leaders {
         let mut remote = BTreeSet::new();
         for (name, index, _) in positions {
             let Some(topic) = image.topic_by_name(name) else { continue };
+
+            // `led` fails unless this broker leads the partition. The other leaders are then asked with ListOffsets.
             match broker.led(topic.id, PartitionIndex(*index)) {
                 Ok(handle) => {
                     let log = handle.shared.reader().ends();
                     ends.insert((name.clone(), *index), log.log_start..log.high_watermark);
                 }
-                // The client would retry a partition without a leader until the deadline.
+                // A leader id of -1 means that there is no leader. The client would retry such a partition until the
+                // deadline.
                 Err(_)
                     if image
                         .partition(topic.id, PartitionIndex(*index))
@@ -89,6 +92,8 @@ impl Leaders {
                 let wanted: Vec<_> = remote.iter().map(|(partition, ..)| (partition.clone(), spec)).collect();
                 timeout(STEP_TIMEOUT, async move { self.admin().await?.list_offsets(&wanted).await.ok() })
             };
+
+            // A lookup that fails or times out gives no offsets, and its partitions are left out.
             let listed = tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest));
             let [mut starts, mut listed] =
                 <[_; 2]>::from(listed).map(|result| result.ok().flatten().unwrap_or_default());
@@ -174,6 +179,8 @@ fn first_timestamp(records: Piece) -> Option<i64> {
 }
 
 impl Coordinated {
+    /// Asks this node's coordinators for their statistics, and the leaders for the offsets and timestamps that lag
+    /// needs. A part that does not answer within `STEP_TIMEOUT` counts as empty.
     pub(super) async fn collect(observed: &Observed) -> Self {
         let (broker, leaders) = (&observed.broker, &observed.exporter.leaders);
 
@@ -208,6 +215,8 @@ impl Coordinated {
         );
 
         let ends = leaders.ends(broker, &positions).await;
+
+        // Only a position with records after it needs a timestamp.
         positions.retain(|(topic, index, offset)| {
             ends.get(&(topic.clone(), *index)).is_some_and(|log| log.start.max(*offset) < log.end)
         });
@@ -222,6 +231,7 @@ impl Coordinated {
         }
     }
 
+    /// Adds the metrics of groups, share groups and transactions to `page`.
     pub(super) fn add(&self, page: &mut Page, broker: &broker::broker::Broker, now: base::time::Now) {
         // The partitions are asked too, because a coordinator does not know a transaction whose records it has lost.
         let in_partitions =
@@ -242,6 +252,8 @@ impl Coordinated {
         for (state, count) in tally(self.transactions.iter().map(|(state, _)| *state)) {
             family.add([state.into()], count);
         }
+
+        // A transaction in `PrepareCommit` or `PrepareAbort` is decided, but not yet complete.
         let open =
             self.transactions.iter().filter(|(state, _)| *state == "Ongoing" || state.starts_with("Prepare"));
         let oldest = open.filter_map(|(_, began)| *began).min();
@@ -253,7 +265,11 @@ impl Coordinated {
         .add([], oldest.map_or(0.0, |began| seconds_since(began.0, now)).max(in_partitions as f64));
     }
 
+    /// Adds the committed offset, the lag and the deleted unread records of each group and partition. A share group's
+    /// start offset counts as its committed offset.
     fn add_lag(&self, page: &mut Page, now: WallTime) {
+        // The last field counts the records above the offset whose delivery is complete. Only a share group has any. A
+        // negative offset means that the group has none.
         let committed = self.groups.iter().flat_map(|group| {
             let id: Arc<str> = group.id.as_str().into();
             group
@@ -276,6 +292,8 @@ impl Coordinated {
             committed.chain(shared).filter(|(_, _, _, offset, _)| offset.0 >= 0)
         {
             let log = self.ends.get(&(topic.clone(), index));
+
+            // The lag cannot exceed the number of offsets that are still in the log.
             let lag = log.map(|log| {
                 (log.end.0 - offset.0).saturating_sub(complete).min(log.end.0 - log.start.0).max(0) as f64
             });
@@ -293,6 +311,7 @@ impl Coordinated {
             ));
         }
 
+        // These families are in the order of the values in a row.
         let families = [
             ("ottla_group_committed_offset", "Committed offset of a group"),
             ("ottla_group_lag_records", "Offsets after the committed one that are still in the log"),

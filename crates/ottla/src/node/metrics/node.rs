@@ -127,6 +127,8 @@ fn count(observed: &Observed, matches: fn(&PartitionShared) -> bool) -> i64 {
     partitions.iter().filter(|partition| matches(&partition.shared)).count() as i64
 }
 
+/// Adds the node's own metrics to `page`. `gauge` and `counter` take a name, a help text and the label names, and
+/// `add` takes the label values of one sample and its value.
 pub(super) fn add(page: &mut Page, observed: &Observed) {
     for &(name, help, read) in GAUGES {
         page.gauge(name, help, &[]).add([], read(observed) as f64);
@@ -207,10 +209,13 @@ fn add_request_phases(page: &mut Page, broker: &Broker) {
     }
 }
 
+/// Adds the space, the stall time and the latencies of each log directory.
 fn add_log_dirs(page: &mut Page, broker: &Broker) {
     let dirs = broker.log_dirs();
     let facts: Vec<_> = dirs.iter().map(|dir| broker.log_dir_facts(dir.path())).collect();
     let names = || facts.iter().map(|facts| facts.absolute.display().to_string());
+
+    // A total size of -1 means that the size of the volume is unknown.
     let measured = || names().zip(&facts).filter(|(_, facts)| facts.total_bytes >= 0);
 
     let family = page.gauge(

@@ -122,10 +122,15 @@ fn with_total_in_descriptors(text: &str) -> String {
 }
 
 impl Collector for Page {
+    /// Encodes all gauges and counters, and then the histograms. No family declares a unit, and no histogram has
+    /// exemplars.
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         for family in &self.families {
             let kind = if family.is_counter { MetricType::Counter } else { MetricType::Gauge };
             let mut samples = encoder.encode_descriptor(&family.name, family.help, None, kind)?;
+
+            // `label_values` is one flat list, sample after sample, so each sample takes as many values as there are
+            // labels.
             let (mut label_values, mut labels) = (family.label_values.iter(), Vec::new());
             for value in &family.values {
                 labels.clear();

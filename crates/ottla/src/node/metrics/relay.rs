@@ -6,6 +6,8 @@ use broker::broker::Broker;
 
 use super::page::Page;
 
+/// Adds the metrics of the relay, which replicates the topics with `ottla.replication.mode=store` through an object
+/// store. Adds nothing if the broker has no relay.
 pub(super) fn add(page: &mut Page, broker: &Broker) {
     let Some(relay) = broker.relay() else { return };
     let counters = relay.counters();

@@ -4,6 +4,7 @@ use broker::share::ShareStatistics;
 
 use super::page::Page;
 
+/// Adds the share sessions, and for each share group its totals by event and its pending records by state.
 pub(super) fn add(page: &mut Page, shares: &ShareStatistics) {
     page.gauge("ottla_share_sessions", "Open share sessions", &[]).add([], shares.sessions as f64);
 

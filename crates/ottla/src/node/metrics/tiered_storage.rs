@@ -35,6 +35,7 @@ const PARTITIONS: [Gauge; 7] = [
     }),
 ];
 
+/// Adds the metrics of tiered storage, or nothing if the broker has none.
 pub(super) fn add(page: &mut Page, broker: &Broker, now: Now) {
     let Some(tiers) = broker.tiered_storage() else { return };
     let counters = tiers.counters();
@@ -59,6 +60,7 @@ pub(super) fn add(page: &mut Page, broker: &Broker, now: Now) {
     page.gauge("ottla_remote_cache_bytes", "Memory of downloaded chunks and indexes", &[])
         .add([], tiers.cached_bytes() as f64);
 
+    // A partition is reported only by its leader, and only while its topic is in the metadata.
     let image = broker.image();
     let led = broker
         .partitions()

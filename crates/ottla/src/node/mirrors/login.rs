@@ -83,6 +83,8 @@ impl Login {
         })
     }
 
+    /// Builds a connector from a mirror's `security.`, `ssl.` and `sasl.` settings. With `aws_keys`, the login is
+    /// signed with those keys first. A setting that the security protocol would ignore is an error.
     fn build(&self, mut properties: Properties, aws_keys: Option<&Keys>) -> Result<Connector> {
         if let Some(keys) = aws_keys {
             self.sign(&mut properties, keys)?;

@@ -39,6 +39,8 @@ pub(super) fn token(keys: &AwsCredential, region: &str, now: jiff::Timestamp) ->
         .filter_map(|(name, value)| Some(format!("{name}={}", utf8_percent_encode(value?, RESERVED))));
     let query = parameters.collect::<Vec<_>>().join("&");
 
+    // The canonical request: method, path, query, headers, the names of the signed headers, and the hash of the empty
+    // body.
     let request = format!("GET\n/\n{query}\nhost:{host}\n\nhost\n{}", hash(""));
     let signed = format!("{ALGORITHM}\n{time}\n{scope}\n{}", hash(&request));
     let sign = |key: Vec<u8>, text: &str| {

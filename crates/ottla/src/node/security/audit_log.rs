@@ -36,11 +36,14 @@ impl AuditLog {
         self.path.is_some()
     }
 
+    /// Appends `event`, with the current time as its first field, to the audit log. A failed login or a denial is also
+    /// a warning in the node's log. A failed write is only warned of.
     pub(super) fn record(&self, mut event: Value) {
         if let Some(Value::String(reason)) = event.get_mut("reason") {
             reason.truncate(reason.floor_char_boundary(REASON_MAX));
         }
 
+        // Control characters are replaced, so that a client's text cannot forge lines in the node's log.
         let text = |name: &str| event[name].as_str().unwrap_or_default().replace(char::is_control, "?");
         match event["event"].as_str() {
             Some("login_failed") => self.warn(format!(

@@ -32,6 +32,8 @@ pub struct Loaded {
 }
 
 impl Loaded {
+    /// Loads the TLS and SASL state of every listener, and the connectors to other brokers and to the controllers.
+    /// `now` is the time at which certificates must be valid.
     pub(super) fn new(
         config: &NodeConfig,
         settings: &Settings,
@@ -59,6 +61,8 @@ impl Loaded {
         let connector = |listener, setting: &str| {
             let credentials = || {
                 let mechanism = Mechanism::parse(settings.get(setting).unwrap_or("GSSAPI"))?;
+
+                // `start` returns `None` if the listener does not offer the mechanism.
                 if loaded.sasl.get(listener).is_some_and(|server| server.start(mechanism.name()).is_none()) {
                     return Err(Error::Config(format!(
                         "{setting} is {}, which must be in sasl.enabled.mechanisms",
@@ -76,10 +80,16 @@ impl Loaded {
 
         let inter_broker = connector(&config.inter_broker_listener, "sasl.mechanism.inter.broker.protocol");
         loaded.controller = connector(controller, "sasl.mechanism.controller.protocol")?;
+
+        // A node that is only a controller needs no credentials for brokers, so it keeps that error instead of
+        // failing.
         loaded.inter_broker = if config.roles.broker { Ok(inter_broker?) } else { inter_broker };
         Ok(loaded)
     }
 
+    /// Loads the SASL server and the TLS state of one listener from the `node`'s settings. `is_between_nodes` says
+    /// that other nodes connect to the listener, so that its certificate must pass the trust store. An expired or
+    /// untrusted certificate is recorded in `problems`, and does not fail the load.
     fn add(
         &mut self,
         listener: &Listener,
@@ -91,6 +101,7 @@ impl Loaded {
         let (name, protocol) = (&listener.name, listener.security_protocol);
         self.is_secured |= protocol != SecurityProtocol::Plaintext;
 
+        // On a SASL listener only the listener's own `ssl.client.auth` counts, so the node-wide one is removed.
         let mut settings = node.clone();
         if protocol.has_sasl() {
             self.sasl.insert(name.clone(), Arc::new(Server::load(node, name, files)?));

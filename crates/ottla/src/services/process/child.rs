@@ -114,7 +114,8 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
     replace_stdin(descriptors.next().ok_or(io::ErrorKind::UnexpectedEof)?)?;
     thread_events::connect(descriptors.next().ok_or(io::ErrorKind::UnexpectedEof)?.into());
 
-    // The error is logged later, because logging has not started yet.
+    // The kernel is to end this process with its parent, and before the broker if memory runs out. The error is logged
+    // later, because logging has not started yet.
     #[cfg(target_os = "linux")]
     let tie_error = tie_to_parent(kind.name).err();
     #[cfg(not(target_os = "linux"))]
@@ -133,6 +134,10 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
     if launch.logs {
         logging::start();
     }
+
+    // Work is something stored that the service runs, such as a query. The parent suspends work that keeps ending the
+    // process, and `launch.suspended` lists the work that must not run. The parent is told which work each thread
+    // enters, so that it can blame a failure on it, and when a suspension ends.
     suspension::supervise(std::mem::take(&mut launch.suspended), |event| {
         let _sent = match event {
             suspension::Event::Entered(work) => Event::Entered(work).send(),
@@ -140,6 +145,8 @@ fn serve(kind: &'static Kind) -> io::Result<()> {
             _ => false,
         };
     });
+
+    // `current` has the settings that change while the service runs: key stores, memory limit and log filter.
     let mut log_filter = None;
     apply(&mut launch.current, &mut log_filter);
     if let Some(error) = tie_error {

@@ -177,6 +177,8 @@ impl UserServer {
 
     /// Handles a request. The only I/O that this waits for is an append to the audit log.
     pub async fn handle(&mut self, request: Request) {
+        // A request with an `id` gets an answer with that id. A failure to send it is ignored: it means that the
+        // service's process is no longer supervised.
         match request {
             Request::Authenticate { id, user, secret } => {
                 let credentials = match user {
