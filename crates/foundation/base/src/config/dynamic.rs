@@ -133,7 +133,8 @@ fn check_value(name: &str, text: &str) -> Result<(), ConfigError> {
     }
 }
 
-/// Validates the configs in combination, and applies the checks of Kafka's reconfigurable components.
+/// Validates the configs in combination, and applies the checks of Kafka's reconfigurable components. `now` has the
+/// broker's configs before the update, and `next` those after it.
 fn check_together(now: &Layers, next: &Layers) -> Result<(), ConfigError> {
     check_overrides(proposed(next, OVERRIDES))?;
 
@@ -151,6 +152,8 @@ fn check_together(now: &Layers, next: &Layers) -> Result<(), ConfigError> {
     check_cleaner_threads(&before, &after)?;
     check_connections(&before, &after)?;
     check_local_retention(&after)?;
+
+    // Metric reporters are Java classes, which cannot be loaded here, so an update that names new ones fails.
     if after.get("metric.reporters").is_some_and(|classes| !classes.trim().is_empty())
         && after.get("metric.reporters") != before.get("metric.reporters")
     {

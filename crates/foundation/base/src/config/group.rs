@@ -166,7 +166,7 @@ pub fn check(overrides: &Properties, layers: &Layers) -> Result<(), ConfigError>
         }
     };
 
-    // Each config must lie within the bounds that the broker's configs set.
+    // Each config must lie within its bounds. `least` and `most` are the names of the broker configs that set them.
     for Bounds { name, least, most } in BOUNDS {
         let refuse = |how: &str, bound: Option<&str>| {
             let bound = bound.unwrap_or_default();

@@ -79,6 +79,8 @@ impl NodeConfig {
             controller: broker.process_roles.iter().any(|role| role == "controller"),
         };
 
+        // The last argument of `listeners` demands distinct ports. Bound listeners need them, and advertised ones do
+        // not.
         let protocols = effective_protocols(&broker, &properties)?;
         let listeners = listener::listeners(&broker.listeners, &protocols, true)?;
 

@@ -176,7 +176,8 @@ impl Layers {
         self.describe_resource(&CLIENT_METRICS, overrides, ConfigSource::ClientMetrics)
     }
 
-    /// Describes a resource. Its overrides take precedence over values inherited from the broker.
+    /// Describes a resource whose configs `table` defines. Its overrides take precedence over values inherited from
+    /// the broker, and are reported as coming from `source`.
     fn describe_resource(
         &self,
         table: &'static Table,
@@ -201,6 +202,8 @@ impl Layers {
                 }
                 (None, _) => {}
             }
+
+            // `false` means that the config is not read-only.
             described(definition.name, Some(definition), text.as_ref(), false, synonyms)
         };
 

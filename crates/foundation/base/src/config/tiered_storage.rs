@@ -147,11 +147,16 @@ impl RemoteSettings {
         check_unsupported_options(&mut store)?;
 
         let key_prefix = store.text("key.prefix").unwrap_or_default();
+
+        // The text after the last slash is not a folder, and may be empty.
         if key_prefix.rsplit('/').skip(1).any(|folder| matches!(folder, "" | "." | "..")) {
             return Err(store.invalid("key.prefix", &key_prefix, "a folder in it is empty, . or .."));
         }
 
         let chunk_size = store.number("chunk.size", 64..=1 << 30)?.unwrap_or(4 * MIB);
+
+        // A cache size of -1 asks for an unbounded cache. It is the only allowed value that fails the conversion to
+        // `u64`.
         let cache_size = store.number("fetch.chunk.cache.size", -1..=i64::MAX)?.map(u64::try_from);
         if matches!(cache_size, Some(Err(_))) {
             warnings.push(format!(
@@ -199,6 +204,7 @@ impl RemoteSettings {
             warnings,
         };
 
+        // Reading a setting removes it, so the settings that remain are those that nothing has used.
         let unread = [&store, &topic].into_iter().flat_map(|unread| {
             unread.settings.keys().map(|name| format!("{}{name} has no effect", unread.prefix))
         });
@@ -307,6 +313,7 @@ fn directory(store: &mut UnreadSettings<'_>) -> Result<Backend, ConfigError> {
     store.text("storage.root").or_else(|| store.text("dir")).map(Backend::Directory).ok_or_else(missing)
 }
 
+/// Reads the settings of an S3 bucket, and removes them from `store`.
 fn s3(store: &mut UnreadSettings<'_>) -> Result<Backend, ConfigError> {
     let prefix = store.prefix;
     if let Some(file) = store.text("storage.aws.credentials.file") {
@@ -333,6 +340,7 @@ fn s3(store: &mut UnreadSettings<'_>) -> Result<Backend, ConfigError> {
         return Err(store.invalid("storage.s3.endpoint.url", url, "it must begin with http:// or https://"));
     }
 
+    // Path style puts the bucket in the URL's path instead of its host name. It is the default for a custom endpoint.
     let path_style = store.boolean("storage.s3.path.style.access.enabled")?;
     let is_path_style = path_style.unwrap_or(endpoint.is_some());
     Ok(Backend::S3(Box::new(S3 {

@@ -87,6 +87,7 @@ fn check_tiered(config: &TopicConfig, layers: &Layers) -> Result<(), ConfigError
         ));
     }
 
+    // The value of `ottla.remote.restore` is parsed only to validate it.
     config.ottla_remote_restore.as_deref().map(str::parse::<Restore>).transpose().map(drop)
 }
 

@@ -86,12 +86,16 @@ fn sample_records(mut text: &[u8]) -> Vec<RecordCounts> {
                 text = after_quoted_cell(text).unwrap_or(text);
             }
 
+            // The tuple is the previous byte, this byte and the text after it. A byte next to a quoted cell is no
+            // punctuation. A comma or semicolon before a blank (`Doe, Jane`) is, and so is a comma between digits
+            // (`1,5`).
             let is_punctuation = match (previous, byte, text) {
                 (b'"', _, _) | (_, _, [b' ', b'"', ..]) => false,
                 (_, b',' | b';', [b' ', ..]) | (b'0'..=b'9', b',', [b'0'..=b'9', ..]) => true,
                 _ => false,
             };
 
+            // `between_cells` catches up only at another byte, so it leaves out the separators that end a record.
             for (count, separator) in record.iter_mut().zip(SEPARATORS) {
                 if byte == separator {
                     count.all += 1;

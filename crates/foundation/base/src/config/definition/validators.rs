@@ -13,6 +13,8 @@ pub(super) fn run(definition: &Definition, value: &mut Value) -> Result<(), Conf
 
     match (definition.check, value) {
         (Check::Any, _) => Ok(()),
+
+        // `or` is one special value that is allowed outside the bounds.
         (Check::Integer { least, most, or }, value) => {
             let number = value.integer().expect("integer bounds apply to integer configs");
             match (most, or) {
@@ -41,6 +43,8 @@ pub(super) fn run(definition: &Definition, value: &mut Value) -> Result<(), Conf
             refuse(text, "String must be non-empty".into())
         }
         (Check::NotEmpty, _) => Ok(()),
+
+        // `values` lists the allowed entries, if they are restricted, and `empty` says whether the list may be empty.
         (Check::List { values, empty }, Value::List(entries)) => list(name, entries, values, empty),
         (Check::Voters, Value::List(entries)) => entries.iter().try_for_each(|entry| voter(entry).map(drop)),
         (Check::BootstrapServers, Value::List(entries)) => {
@@ -48,6 +52,9 @@ pub(super) fn run(definition: &Definition, value: &mut Value) -> Result<(), Conf
         }
         (Check::ThrottledReplicas, Value::List(entries)) => throttled_replicas(name, entries),
         (Check::OffsetReset, Value::Text(text)) => offset_reset(name, text),
+
+        // The value was parsed as the definition's type, so a mismatch is a fault in the config table and not in the
+        // input.
         (check, value) => panic!("{name}: {check:?} cannot check {value:?}"),
     }
 }

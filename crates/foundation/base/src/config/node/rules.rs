@@ -220,6 +220,7 @@ fn check_limits(node: &NodeConfig, values: &Values) -> Result<(), ConfigError> {
         ));
     }
 
+    // The queue's limit applies only if it is positive.
     let queued = broker.queued_max_request_bytes;
     if queued > 0 && queued < i64::from(broker.socket_request_max_bytes) {
         return rule("queued.max.request.bytes must be larger or equal to socket.request.max.bytes");
