@@ -90,7 +90,8 @@ fn check(check: &Check) -> String {
     }
 }
 
-/// Appends the struct `name`, with a field for each chosen config, and its constructor from checked values.
+/// Appends the struct `name`, with a field for each chosen config, and its constructor from checked values. `fields`
+/// chooses all configs, or only the `built` ones, which are those that have an effect.
 fn record(out: &mut String, name: &str, fields: Fields, table_name: &str, table: &Table) {
     let chosen: Vec<(usize, &Config)> = table
         .configs

@@ -5,7 +5,8 @@ use std::path::Path;
 use super::{Check, Config, Default, Fields, Importance, Kind, Mode, Table};
 use crate::error::Error;
 
-/// Reads one file.
+/// Reads one file. A line is a comment (`#`), a section title (`== `), the declaration of the struct to generate
+/// (`struct `), the first line of a config, or an indented continuation of the config above it.
 pub(super) fn table(file: &Path, text: &str) -> Result<Table, Error> {
     let mut table = Table { record: None, configs: Vec::new() };
     let mut section = String::new();
@@ -178,6 +179,9 @@ fn clause(config: &mut Config, text: &str) -> Result<(), String> {
         ("high", "") => config.importance = Importance::High,
         ("low", "") => config.importance = Importance::Low,
         ("internal", "") => config.internal = true,
+
+        // A `built` config has an effect in Ottla. `unused` gives the reason why a config does not apply, and `as`
+        // names its field.
         ("built", "") => config.built = true,
         ("built", "at start") => (config.built, config.at_start) = (true, true),
         ("unused", reason) if !reason.is_empty() => config.not_applicable = Some(reason.to_owned()),

@@ -65,7 +65,8 @@ pub(crate) fn emit_enum(messages: &[Message], kind: Kind, name: &str) -> String 
     )
 }
 
-/// Emits one enum over the framed records of a family, with their type numbers.
+/// Emits the enum `name` over the framed records of a family, with their type numbers. A family is the set of record
+/// types of one log.
 pub(crate) fn emit_records(messages: &[Message], family: &str, name: &str) -> String {
     let mut chosen: Vec<&Message> =
         messages.iter().filter(|message| message.kind == Kind::Record && message.family == family).collect();
@@ -138,6 +139,8 @@ pub(crate) fn emit_keyed_records(messages: &[Message], family: &str, name: &str)
         let number = key.key.unwrap_or_default();
         let path = |end: &str| format!("{}::{base}{end}", snake(&format!("{base}{end}")));
         let (key_path, value_path) = (path("Key"), path("Value"));
+
+        // A value is boxed in its variant, unless its definition says `inline`.
         let inline = messages.iter().any(|message| message.inline && message.name == format!("{base}Value"));
         let (value, boxed, borrow) = match inline {
             true => (value_path, "", "as_ref"),

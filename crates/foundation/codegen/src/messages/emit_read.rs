@@ -6,7 +6,7 @@ use super::emit_type::{UNKNOWN_TAGS, default, keeps_tags};
 use super::model::{Field, Message, Struct, Type};
 use super::names::{flexible, flexible_local, snake, within};
 
-/// Emits `const MIN` and `fn read` of `impl Struct`.
+/// Emits `const MIN` and `fn read` of `impl Struct`. In the emitted code, `v` is the version of the message.
 pub(crate) fn emit(message: &Message, definition: &Struct) -> String {
     let mut source = format!("    const MIN: usize = {};\n\n", minimum(message, definition));
     source.push_str("    fn read(input: &mut Reader, v: i16) -> Result<Self, DecodeError> {\n");
@@ -20,6 +20,9 @@ pub(crate) fn emit(message: &Message, definition: &Struct) -> String {
             continue;
         }
         let value = value(message, definition, field);
+
+        // `within` returns the condition on `v` under which the field exists, or `None` if it exists in every version
+        // of the struct.
         let _ = match within(field.versions, definition.versions) {
             None => writeln!(source, "        let {name} = {value};"),
             Some(condition) => {
@@ -51,6 +54,9 @@ fn read_tags(message: &Message, definition: &Struct) -> String {
     if keep {
         let _ = writeln!(source, "        let mut {UNKNOWN_TAGS} = UnknownTags::default();");
     }
+
+    // `flexible` returns source text: `false` or `true` if that holds for all versions of the struct, and otherwise
+    // the variable `flex`.
     let (open, close) = match flexible(message, definition) {
         "false" => return source,
         "true" => ("        {\n", "        }\n"),
@@ -93,6 +99,8 @@ fn read_tags(message: &Message, definition: &Struct) -> String {
 
 /// Returns the expression that reads a field that is present.
 fn value(message: &Message, definition: &Struct, field: &Field) -> String {
+    // A `classic` field keeps its fixed-width length prefix even in flexible versions. A `shared` string becomes an
+    // `Arc<str>`.
     let flex = if field.classic { "false" } else { flexible(message, definition) };
     let name = &field.name;
     let optional = field.optional();
@@ -153,6 +161,8 @@ fn minimum(message: &Message, definition: &Struct) -> String {
     let mut bytes = usize::from(flex == "true");
     let mut terms = String::new();
 
+    // Only the fields that every version has are counted. A variable-length field takes at least its length prefix,
+    // which is one byte in the compact form. A nullable struct takes at least its marker.
     for field in &definition.fields {
         if field.tag.is_some() || field.versions != definition.versions {
             continue;

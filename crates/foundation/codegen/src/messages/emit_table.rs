@@ -24,6 +24,8 @@ pub(crate) fn emit(message: &Message) -> String {
         Kind::Key => "Key",
         Kind::Value => "Value",
     };
+
+    // A message without a flexible version gets `i16::MAX` as its first one.
     let key = message.key.map_or("None".to_owned(), |key| format!("Some({key})"));
     let _ = writeln!(
         source,

@@ -44,6 +44,8 @@ fn absent(definition: &Struct, field: &Field) -> String {
 
 /// Emits the statements that write a struct's tagged fields, or nothing if the struct has no flexible version.
 fn write_tags(message: &Message, definition: &Struct) -> String {
+    // `flexible` returns source text: `false` or `true` if that holds for all versions of the struct, and otherwise
+    // the variable `flex`.
     let (open, close) = match flexible(message, definition) {
         "false" => return String::new(),
         "true" => ("", ""),
@@ -95,6 +97,7 @@ fn write_tags(message: &Message, definition: &Struct) -> String {
 
 /// Returns the statements that write a field that is present.
 fn value(message: &Message, definition: &Struct, field: &Field) -> String {
+    // A `classic` field keeps its fixed-width length prefix even in flexible versions.
     let flex = if field.classic { "false" } else { flexible(message, definition) };
     let name = &field.name;
     let place = format!("self.{}", snake(name));
@@ -120,6 +123,8 @@ fn value(message: &Message, definition: &Struct, field: &Field) -> String {
         (r#type, _) => format!("out.put_{}({place});", primitive(r#type)),
     };
 
+    // A field that is nullable in only some of its versions needs a check in the others. `within` returns the
+    // condition on the version `v` under which null is allowed.
     match field.nullable.and_then(|nullable| within(nullable, field.versions)) {
         None => write,
         Some(condition) => {

@@ -59,7 +59,8 @@ impl Parser {
         Ok(())
     }
 
-    /// Parses a top-level line, such as `api 0 Produce versions 3-13 flexible 9+ on broker`.
+    /// Parses a top-level line, such as `api 0 Produce versions 3-13 flexible 9+ on broker`. `number` is the line's
+    /// number.
     fn head(&mut self, number: usize, words: &[&str]) -> ParseResult<()> {
         self.end_message();
         let mut words = words.iter().copied().peekable();
@@ -74,6 +75,7 @@ impl Parser {
         let key = key.map(|key| key.parse().map_err(|_| format!("`{key}` is not a number"))).transpose()?;
         let name = words.next().ok_or("the name is missing")?.to_owned();
 
+        // The versions start as the empty range from 0 to -1, which `head_words` must replace.
         let mut message = Message {
             base: name.clone(),
             name,
@@ -106,7 +108,8 @@ impl Parser {
         Ok(())
     }
 
-    /// Begins a `request`, `response`, `key` or `value` section, which is a message of its own.
+    /// Begins a `request`, `response`, `key` or `value` section, which is a message of its own. `number` is the line's
+    /// number. `value inline` asks for a value that is not boxed in its enum.
     fn section(&mut self, number: usize, words: &[&str]) -> ParseResult<()> {
         let mut message = self.head.clone().ok_or("a section before any message")?;
         let section = words[0];
@@ -213,11 +216,13 @@ fn one_word<'a>(words: &[&'a str]) -> ParseResult<&'a str> {
     }
 }
 
-/// Parses the clauses that follow the name on a top-level line.
+/// Parses the clauses that follow the name on a top-level line. `Versions` holds the first and the last version.
+/// `stable` is the last version that is advertised.
 fn head_words<'a>(message: &mut Message, words: &mut impl Iterator<Item = &'a str>) -> ParseResult<()> {
     while let Some(word) = words.next() {
         match word {
             "versions" => {
+                // An open range such as `3+` ends at `i16::MAX` here, which is how it is detected and refused.
                 message.versions = parse_versions(words.next().unwrap_or_default(), i16::MAX)?;
                 if message.versions.1 == i16::MAX {
                     return Err("a message has a last version".to_owned());
@@ -266,6 +271,8 @@ fn parse_field(line: usize, words: &[&str], parent: Versions) -> ParseResult<Fie
     };
     let mut rest = rest.iter().copied().peekable();
 
+    // A field's own versions must be narrower than those of its struct. An open range ends at the struct's last
+    // version.
     let versions = match rest.next_if(|word| word.starts_with(|c: char| c.is_ascii_digit())) {
         None => parent,
         Some(text) => {
