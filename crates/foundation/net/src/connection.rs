@@ -299,6 +299,9 @@ impl<S: Session> Connection<S> {
         let next = self.framing.next()?;
         match next {
             Next::Complete { .. } => return Ok(true),
+
+            // A frame of more than `FREE` bytes does not fit the read buffer, and needs a permit for its memory. If
+            // none is available, the task is woken later.
             Next::Begun { size } if size > FREE && self.permit.is_none() && !self.is_logging_in => {
                 self.permit = self.limits.permits.take(size, cx.waker());
                 if self.permit.is_none() {
@@ -313,6 +316,8 @@ impl<S: Session> Connection<S> {
             // A short read tells tokio that the socket is drained, which saves a second system call.
             tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), cx, &mut buffer.limit(wanted))
         };
+
+        // Before the login, the buffer grows only with the bytes that arrive, whatever size the frame claims.
         let read = if self.is_logging_in {
             self.framing.read_incrementally(fill)
         } else {
@@ -324,6 +329,8 @@ impl<S: Session> Connection<S> {
             Poll::Ready(Ok(0)) => Err(Closed::ByClient),
             Poll::Ready(Ok(bytes)) => {
                 self.last_activity = now.mono;
+
+                // Each KiB that arrives extends the permit's deadline by 1 ms.
                 self.permit_deadline = self.permit_deadline.plus_ms((bytes >> 10) as i64);
                 Ok(true)
             }
@@ -339,6 +346,7 @@ impl<S: Session> Connection<S> {
     /// Arms the timer for the session's timeout, or else the idle timeout. A timer armed for an earlier time
     /// is kept: one spurious wakeup costs less than re-arming for every request.
     fn poll_timer(&mut self, cx: &mut Context<'_>, now: Now) -> Poll<Closed> {
+        // A negative `max_idle_ms` turns the idle timeout off.
         let idle_deadline =
             (self.limits.max_idle_ms >= 0).then(|| self.last_activity.plus_ms(self.limits.max_idle_ms));
 
@@ -347,6 +355,8 @@ impl<S: Session> Connection<S> {
             if self.ready_for_input() && self.limits.permits.has_waiters() {
                 return Poll::Ready(Closed::TooSlow);
             }
+
+            // Otherwise the frame keeps its permit, and is checked again in a second.
             self.permit_deadline = now.mono.plus_ms(1000);
         }
 
@@ -380,6 +390,8 @@ impl<S: Session> Connection<S> {
         {
             return Poll::Ready(Closed::Idle);
         }
+
+        // The timer was for another deadline, so the task runs again to handle that and to arm the next one.
         cx.waker().wake_by_ref();
         Poll::Pending
     }

@@ -395,6 +395,7 @@ impl PeerSession {
             false => Err(format!("correlation id mismatch: expected {correlation_id}, received {id}")),
         });
 
+        // The ApiVersions handshake is the only request without a call. A call holds its deadline and its callback.
         let Some((_, on_response)) = call else {
             return checked.and_then(|()| self.on_api_versions(version, body));
         };
@@ -404,6 +405,8 @@ impl PeerSession {
         match response {
             Ok(response) => {
                 on_response(Ok(response));
+
+                // The connection is closed if the responder is not the expected node.
                 self.check_node()
             }
             Err(reason) => {

@@ -33,9 +33,12 @@ pub async fn keep_secured(
     connector: impl Fn() -> security::Result<Connector>,
 ) {
     loop {
+        // Wait until a call is queued, and then until the backoff has ended.
         let at = poll_fn(|cx| peer.next_dial(cx.waker()).map_or(Poll::Pending, Poll::Ready)).await;
         sleep_until(clock.instant(at).into()).await;
 
+        // `refused` fails the queued calls and starts the backoff. Its first argument is true only if the host itself
+        // refused the connection.
         let connector = match connector() {
             Ok(connector) => connector,
             Err(error) => {
@@ -72,6 +75,7 @@ pub async fn keep_secured(
             }
         };
 
+        // The session retires when its SASL login is due for renewal, so that later requests use a new connection.
         let closed = serve(transport, limits.clone(), clock, |waker| {
             let mut session = peer.connected(clock.now(), waker);
             session.retire_at = renew_at

@@ -126,6 +126,7 @@ impl SendQueue {
         mut tls: Pin<&mut impl AsyncWrite>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<Sent>> {
+        // One call writes about this many bytes at most, and then returns `Sent::Some` if more is queued.
         let mut left = SENDFILE_MAX_COLD_BYTES;
         loop {
             ready!(tls.as_mut().poll_flush(cx))?;

@@ -165,6 +165,8 @@ impl AsyncRead for Transport {
 impl AsyncRead for Socket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Self { stream, allowance, buffer } = self.get_mut();
+
+        // `allowance` exists only until the connection has authenticated, and `buffer` only on a TLS connection.
         match (allowance, buffer) {
             (Some(allowance), _) if allowance.free > 0 => {
                 allowance.free -= ready!(poll_read_buf(Pin::new(stream), cx, &mut out.limit(allowance.free)))?
@@ -188,6 +190,8 @@ impl AsyncRead for Socket {
                 let count = buffer.len().min(out.remaining());
                 out.put_slice(&buffer[..count]);
                 buffer.advance(count);
+
+                // An idle connection holds no buffer memory.
                 if buffer.is_empty() {
                     *buffer = BytesMut::new();
                 }
