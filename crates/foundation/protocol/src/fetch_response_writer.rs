@@ -125,6 +125,7 @@ impl<'a> FetchResponseWriter<'a> {
             self.out.put_slice(&head[..22]);
         }
 
+        // The list of aborted transactions is empty for `read_committed`, and otherwise null.
         codec::put_count(self.out, plain.is_read_committed.then_some(0), is_flexible, "AbortedTransactions")?;
         if self.version >= PREFERRED_REPLICA_FROM {
             // There is no preferred read replica.

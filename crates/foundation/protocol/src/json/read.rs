@@ -64,7 +64,8 @@ fn value(field: &Field, v: i16, flex: bool, input: &mut Reader) -> Result<Value,
     Ok(Value::Array(elements))
 }
 
-/// Reads one value of the field's type, which for an array is one element.
+/// Reads one value of the field's type, which for an array is one element. `v` is the message's version, and `flex`
+/// says whether that version is flexible. `compact` says whether this field's length is a varint.
 fn element(
     field: &Field,
     v: i16,
@@ -91,6 +92,8 @@ fn element(
             codec::nullable_bytes(input, compact)?.map(|bytes: Bytes| base64::encode(&bytes)).into()
         }
         Kind::Struct(nested_fields) => {
+            // A nullable struct has a marker before it. Null is the varint 0 in a tagged field, and otherwise a
+            // negative byte.
             if !field.array && field.is_nullable_in(v) {
                 let null = if field.tag.is_some() { input.uvarint()? == 0 } else { input.i8()? < 0 };
                 if null {

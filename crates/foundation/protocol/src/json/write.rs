@@ -8,7 +8,8 @@ use super::{JsonError, base64, is_default, name};
 use crate::codec;
 use crate::schema::{Field, Kind};
 
-/// Writes a struct with these fields.
+/// Writes a struct with these fields. `v` is the message's version, and `flex` says whether that version is flexible.
+/// A tagged field is left out if it is missing from `object` or has its default value.
 pub(super) fn fields(
     fields: &[Field],
     v: i16,
@@ -66,7 +67,8 @@ fn value(field: &Field, v: i16, flex: bool, value: &Value, out: &mut Output) -> 
     Ok(())
 }
 
-/// Writes one value of the field's type, which for an array is one element.
+/// Writes one value of the field's type, which for an array is one element. `v` is the message's version, and `flex`
+/// says whether that version is flexible. `compact` says whether this field's length is a varint.
 fn element_value(
     field: &Field,
     v: i16,
@@ -103,6 +105,8 @@ fn element_value(
             codec::put_bytes(out, bytes.as_deref(), compact, field.name).map_err(JsonError::Encode)?;
         }
         Kind::Struct(nested_fields) => {
+            // A nullable struct has a marker before it: 1 if it is present. Null is 0 in a tagged field, and otherwise
+            // -1.
             if !field.array && field.is_nullable_in(v) {
                 match (value.is_null(), field.tag) {
                     (false, _) => out.put_i8(1),
