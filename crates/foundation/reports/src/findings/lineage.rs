@@ -109,6 +109,9 @@ impl Report {
         let mut causes_above = BTreeMap::<Subject, usize>::new();
 
         for finding in self.findings.iter_mut().filter(|finding| finding.is_problem()) {
+            // `reach` returns the given parts, followed by all parts downstream of them. A problem with topics makes
+            // their readers stale. A problem with a part does not make that part itself stale, so the first entry is
+            // cut off.
             if !finding.topics.is_empty() {
                 let topics = Vec::from_iter(finding.topics.iter().map(String::as_str));
                 finding.stale = lineage.reach(lineage.running_readers(&topics));

@@ -176,6 +176,8 @@ impl Settings {
             |name: &str| ["security.", "ssl.", "sasl."].iter().any(|prefix| name.starts_with(prefix));
         let (login, rest) = all.clone().into_iter().partition(|(name, _)| is_login(name));
         let mut rest = Remaining(rest);
+
+        // The source cluster's ID is a valid setting, but has no field here.
         rest.0.remove(SOURCE_CLUSTER_ID);
 
         let servers = rest.0.remove("bootstrap.servers").unwrap_or_default();
@@ -185,6 +187,8 @@ impl Settings {
         };
         let servers: Option<_> = servers.split(',').map(address).collect();
 
+        // The text after a name is a default: for `filter`, that of the `.exclude` patterns. `number` takes a default
+        // and the allowed range. A replication factor of -1 means that of the source's topic.
         let settings = Self {
             bootstrap_servers: servers
                 .ok_or_else(|| invalid("bootstrap.servers", "expected the source as HOST:PORT,…"))?,
@@ -210,6 +214,7 @@ impl Settings {
             promote_idle_ms: rest.number("promote.idle.ms", 5000, 100..=3_600_000)?.into(),
         };
 
+        // Reading a setting removes it, so any that remains is unknown.
         match rest.0.into_keys().next() {
             Some(name) => Err(invalid(&name, "not a setting of a mirror")),
             None => Ok(settings),
