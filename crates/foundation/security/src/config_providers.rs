@@ -132,6 +132,7 @@ impl Provider {
                 .map_err(|error| misconfigured(format!("{file} cannot be read: {error}")))
         };
 
+        // An empty `allowed.paths` allows every path.
         if !self.allowed_paths.is_empty()
             && !self.allowed_paths.iter().any(|allowed| environment.is_below(Path::new(path), allowed))
         {
@@ -143,6 +144,8 @@ impl Provider {
                 Err(misconfigured(format!("{key} is no name of a file")))
             }
             Source::Directory => read(&format!("{path}/{key}"), text::decode),
+
+            // The file provider: `path` is a properties file, and `key` one of its keys.
             _ => {
                 let mut values = base::config::properties::parse(&read(path, text::decode_or_latin1)?)
                     .map_err(|error| misconfigured(format!("{path}: {error}")))?;

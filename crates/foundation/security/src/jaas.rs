@@ -195,6 +195,8 @@ fn tokenize(text: &str) -> Result<Vec<(Token, usize)>> {
     let mut rest = text;
     let mut line = 1;
     while let Some(first) = rest.chars().next() {
+        // Each arm gives the token, if there is one, and the number of bytes to consume. The 4 counts a comment's
+        // delimiters.
         let (token, length) = match first {
             _ if first.is_whitespace() => (None, first.len_utf8()),
             _ if rest.starts_with("//") => (None, rest.find('\n').unwrap_or(rest.len())),

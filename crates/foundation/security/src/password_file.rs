@@ -45,6 +45,8 @@ impl PasswordFile {
             let entries = base::config::properties::read(&environment.load(section, path)?)
                 .map_err(|_| misconfigured(format!("{path} is not a properties file")))?;
             for (user, value) in entries {
+                // An entry is a password with the user's roles. Only Jetty's format has roles. If several files list a
+                // user, the first wins.
                 let entry = if is_jetty {
                     jetty_entry(&value)
                 } else {

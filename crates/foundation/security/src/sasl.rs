@@ -79,6 +79,7 @@ impl Mechanism {
         sections: &[&str],
         environment: &dyn Environment,
     ) -> Result<Option<Module>> {
+        // This fails if `sasl.login.class` names a Java class whose behaviour is not built in.
         classes::LOGIN.check(settings)?;
         let modules = match settings.get(JAAS_CONFIG) {
             Some(text) => vec![jaas::parse_module(text).map_err(|error| error.context(JAAS_CONFIG))?],

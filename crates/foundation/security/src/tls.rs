@@ -126,6 +126,8 @@ fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>> {
         "ssl.engine.factory.class",
         &["DefaultSslEngineFactory", "CommonNameLoggingSslEngineFactory"],
     )?;
+
+    // Each setting is listed with the values that select Java's standard behaviour. Only those are accepted.
     let standard: [(&str, &[&str]); 4] = [
         ("security.providers", &[]),
         ("ssl.provider", &["SunJSSE"]),
@@ -145,6 +147,8 @@ fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>> {
     #[expect(deprecated, reason = "the other provider costs five times its build")]
     let (mut provider, wanted) =
         (rustls::crypto::ring::default_provider(), settings.list("ssl.cipher.suites"));
+
+    // rustls names the TLS 1.3 suites `TLS13_…`, and Java `TLS_…`.
     provider.cipher_suites.retain(|suite| {
         wanted.is_empty()
             || suite

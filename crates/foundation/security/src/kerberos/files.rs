@@ -64,6 +64,8 @@ impl Realms {
                 ("[libdefaults]", "default_realm", value) if self.default.is_empty() => {
                     value.clone_into(&mut self.default);
                 }
+
+                // `NAME = {` opens the block of a realm. The brace may also stand on the next line.
                 ("[realms]", name, "{" | "") => realm = name,
                 ("[realms]", "kdc", address) => self
                     .kdcs
@@ -73,6 +75,8 @@ impl Realms {
                 ("[domain_realm]", domain, value) => {
                     drop(self.domains.insert(domain.to_lowercase(), value.to_owned()))
                 }
+
+                // No other setting is used.
                 _ => {}
             }
         }

@@ -63,6 +63,8 @@ pub struct Initiator {
 }
 
 impl Initiator {
+    /// Reads the Kerberos options of the JAAS entry `module`, and `krb5.conf`. Fails unless the entry names a keytab
+    /// and a principal, or asks for the ticket cache.
     pub(crate) fn load(settings: &Settings, module: &Module, environment: &dyn Environment) -> Result<Self> {
         let realms = Realms::load(environment)?;
         let service_name = module
@@ -151,6 +153,7 @@ impl Initiator {
             now,
         )?;
 
+        // The first request has no pre-authentication data.
         let mut response = self.send(&request, None, kdc).await?;
         // If the KDC asks for pre-authentication, at most two keys are tried, because more attempts could lock the
         // account.

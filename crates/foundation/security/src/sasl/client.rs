@@ -88,12 +88,15 @@ impl ClientCredentials {
         Ok(settings)
     }
 
+    /// Builds the credentials of `mechanism`. `module` is the JAAS entry, or the error to report for its absence. Only
+    /// OAUTHBEARER works without an entry.
     fn new(
         mechanism: Mechanism,
         settings: &Settings,
         module: Result<Module>,
         environment: &dyn Environment,
     ) -> Result<Self> {
+        // These fail if a callback handler is a Java class whose behaviour is not built in.
         super::classes::CLIENT_HANDLER.check(settings)?;
         super::classes::LOGIN_HANDLER.check(settings)?;
 
@@ -106,6 +109,7 @@ impl ClientCredentials {
             }
             (_, Err(missing)) => return Err(missing),
             (Mechanism::Plain, Ok(module)) => {
+                // PLAIN's message is an empty authorization id, the user and the password, separated by NUL.
                 Self::Plain(format!("\0{}\0{}", module.required("username")?, module.required("password")?))
             }
             (Mechanism::Scram(hash), Ok(module)) => Self::Scram(scram::Password::new(

@@ -34,6 +34,7 @@ pub struct Validator {
 impl Validator {
     /// Reads the settings. Signed tokens are rejected until [`Validator::set_keys`] is called.
     pub fn new(settings: &Settings, module: Option<&Module>) -> Result<Self> {
+        // This fails if the configured validator is a Java class whose behaviour is not built in.
         super::classes::JWT_VALIDATOR.check(settings)?;
 
         // Each check that the settings leave out must be waived explicitly.
@@ -105,8 +106,9 @@ impl Validator {
         self.saw_unknown_key.swap(false, Ordering::Relaxed) || age.as_millis() >= self.refresh_ms
     }
 
-    /// Validates a token.
+    /// Validates a token. Returns the login of its subject, which expires with the token.
     pub fn validate(&self, token: &str, now: WallTime) -> Result<Login> {
+        // A JWT has three parts, separated by dots: the header, the claims and the signature.
         let (header, claims) = part(token, 0)
             .zip(part(token, 1))
             .filter(|_| token.split('.').count() == 3)
@@ -122,6 +124,8 @@ impl Validator {
             check(header["alg"] == "none", &format!("is signed, but {JWKS_URL} is not set"))?;
         }
 
+        // `exp` is the time of expiry, and `nbf` the start of validity. A token without `nbf` passes, because `None`
+        // is less than any `Some`.
         let expires = time(&claims["exp"]).ok_or_else(|| rejected("the token has no exp claim"))?;
         check(now < expires.plus_ms(self.skew_ms), "has expired; get a new one, and compare the clocks")?;
         check(
@@ -193,6 +197,8 @@ fn verify(token: &str, algorithm: &str, key: &Value) -> Option<()> {
     let rsa = |parameters| {
         RsaPublicKeyComponents { n: number("n")?, e: number("e")? }.verify(parameters, message, &signed).ok()
     };
+
+    // The prefix 4 marks an uncompressed curve point, which is x followed by y.
     let ecdsa = |curve| {
         UnparsedPublicKey::new(curve, [vec![4], field("x")?, field("y")?].concat())
             .verify(message, &signed)

@@ -26,6 +26,8 @@ pub struct TokenSource {
 }
 
 impl TokenSource {
+    /// Reads the OAUTHBEARER settings of a client, and its JAAS entry `module` if it has one. A token endpoint needs a
+    /// client ID and a secret, unless it is a `file:` URL.
     pub(super) fn new(settings: &Settings, module: Option<Module>) -> Result<Self> {
         super::classes::JWT_RETRIEVER.check(settings)?;
         if let Some(name) =
@@ -100,6 +102,7 @@ impl TokenSource {
             claims[name] = text.split(|c| text.starts_with(c)).skip(1).collect();
         }
 
+        // An unsigned JWT has an empty signature after its second dot.
         Ok(format!("{}.{}.", BASE64.encode(r#"{"alg":"none"}"#), BASE64.encode(claims.to_string())))
     }
 

@@ -150,6 +150,8 @@ impl Challenge {
         store: &dyn CredentialStore,
         now: WallTime,
     ) -> Result<(Self, String)> {
+        // The message is `FLAG,[a=AUTHORIZATION_ID],n=USER,r=NONCE`, and `bare` is its part from `n=` on. The flags
+        // `n` and `y` both mean that no channel binding is used.
         let ["n" | "y", requested, bare] = message.splitn(3, ',').collect::<Vec<_>>()[..] else {
             return Err(malformed());
         };
@@ -161,6 +163,8 @@ impl Challenge {
             )));
         }
 
+        // An unknown user gets a decoy credential that no proof matches, and the error is kept for `verify`. The login
+        // thus fails at the same step as with a wrong password, and does not reveal which users exist.
         let decoy = Credential::decoy(hash, &user);
         let is_token = attribute(bare, "tokenauth=").is_ok_and(|value| value.eq_ignore_ascii_case("true"));
         let found = if is_token {
@@ -183,13 +187,14 @@ impl Challenge {
 
     /// Takes the client's final message and returns the server's.
     pub(super) fn verify(self, message: &str) -> Result<(Login, String)> {
+        // The message is `c=BINDING,r=NONCE,p=PROOF`.
         let (signed, proof) = message.rsplit_once(",p=").ok_or_else(malformed)?;
         let nonce = attribute(signed, "r=")?;
         // librdkafka before 2.6.1 repeats its own nonce in front.
         if nonce != self.nonce && nonce.strip_prefix(&self.client_nonce) != Some(&self.nonce) {
             return Err(rejected(format!("user {:?} sent a wrong SCRAM nonce", self.user)));
         }
-        // Some clients send the binding of "n,," whatever their header was.
+        // Some clients send "biws", which is "n,," in base64, whatever their header was.
         if ![self.binding.as_str(), "biws"].contains(&attribute(signed, "c=")?) {
             return Err(malformed());
         }
@@ -201,6 +206,7 @@ impl Challenge {
         );
         let is_proved = secrets_match(&hash.digest(&client_key), &self.credential.stored_key);
 
+        // The error for an unknown user or token was kept back until here.
         let login = self.login?;
         if !is_proved {
             return Err(rejected(format!(

@@ -63,6 +63,7 @@ impl Server {
         };
 
         for mechanism in Mechanism::enabled(&own)? {
+            // `module` is an error if the mechanism has no JAAS entry, which only PLAIN and GSSAPI need.
             let (settings, module) = mechanism.on_listener(node, listener, environment)?;
             super::classes::SERVER_HANDLER.check(&settings)?;
             match mechanism {
@@ -72,6 +73,8 @@ impl Server {
                         .map(|(user, password)| (user.to_owned(), password.to_owned()))
                         .collect()
                 }
+
+                // SCRAM's credentials come from the credential store at each login.
                 Mechanism::Scram(_) => {}
                 Mechanism::OAuthBearer => {
                     server.validator = Some(Arc::new(Validator::new(&settings, module.ok().as_ref())?))
@@ -153,6 +156,8 @@ impl ServerExchange {
         let text =
             |limit| str::from_utf8(message).ok().filter(|text| text.len() <= limit).ok_or_else(malformed);
 
+        // `requested` is the authorization id that the client asks for. An arm that ends the exchange returns, and
+        // leaves the state `Finished`.
         let (response, next) = match (std::mem::replace(&mut self.state, State::Finished), mechanism) {
             (State::Start, Mechanism::Plain) => {
                 let [requested, user, password] =
@@ -184,11 +189,16 @@ impl ServerExchange {
                     .and_then(|login| check_authorization_id(requested, login))
                 {
                     Ok(login) => return Ok((Vec::new(), Some(login))),
+
+                    // A bad token is first reported in a challenge. The login fails once the client has acknowledged
+                    // that.
                     Err(cause) => (INVALID_TOKEN.into(), State::BadToken(cause)),
                 }
             }
             (State::BadToken(cause), _) => return Err(cause),
             (State::Start, Mechanism::Gssapi) => {
+                // The third value is the server's proof of identity, if the client demands one. After it, the server
+                // offers to go on without a GSSAPI security layer, and the client must agree.
                 match server.acceptor.as_ref().ok_or_else(malformed)?.accept(message, now)? {
                     (context, login, Some(proof)) => (proof, State::GssAcknowledgement(context, login)),
                     (context, login, None) => (context.offer_no_layer()?, State::GssLayer(context, login)),

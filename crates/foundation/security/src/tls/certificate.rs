@@ -96,6 +96,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         other => other,
     };
 
+    // The keyword equals the OID only for an unknown type.
     let Some(text) = text(attribute).filter(|_| keyword != oid) else {
         let value = attribute.attr_value();
         let encoded = der::encode(value.tag().0 as u8, value.data);

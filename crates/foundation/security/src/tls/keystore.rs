@@ -103,6 +103,8 @@ impl Store {
         }
 
         let (mut all, password) = (Self::default(), settings.get(&format!("ssl.{store}.password")));
+
+        // A `.location` setting names a file. The other settings hold PEM text.
         for (name, value) in &given {
             let part = match name.ends_with(".location") {
                 true => Self::parse(&environment.load(name, value)?, password, key_password)

@@ -38,6 +38,8 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
+    /// Builds a verifier that trusts the trust store of `settings`, or the system's root certificates if there is
+    /// none.
     pub(super) fn load(
         settings: &Settings,
         environment: &dyn Environment,
@@ -140,6 +142,7 @@ impl Verifier {
             return Err(untrusted());
         }
 
+        // The two `None` arguments leave out revocation checks and a custom check of the path.
         let verified = EndEntityCert::try_from(der).and_then(|leaf| {
             leaf.verify_for_usage(
                 self.algorithms.all,
