@@ -196,6 +196,8 @@ fn header_length(input: &[u8]) -> Result<usize, DecompressError> {
     let Some(fixed) = input.first_chunk::<10>() else {
         return Err(TRUNCATED);
     };
+
+    // The first three bytes are the magic number and the code of the deflate method.
     if fixed[..3] != HEADER[..3] {
         return Err(CORRUPT("no gzip header"));
     }

@@ -173,6 +173,8 @@ impl Decoder {
         }
     }
 
+    /// Validates the frame header at the start of `input`, keeps its flags and block size, and sets `at` to the first
+    /// block.
     fn header(&mut self, input: &[u8], at: &mut usize) -> Result<(), DecompressError> {
         let [m0, m1, m2, m3, flags, block_descriptor] = *input.first_chunk::<6>().ok_or(TRUNCATED)?;
         if [m0, m1, m2, m3] != MAGIC {
@@ -194,6 +196,7 @@ impl Decoder {
         };
         self.flags = flags;
 
+        // The checksum follows the 6 fixed bytes and the optional content size, and covers all but the magic number.
         let end = 6 + if flags & CONTENT_SIZE != 0 { 8 } else { 0 };
         let checksum = *input.get(end).ok_or(TRUNCATED)?;
         if !self.ignore_header_checksum && checksum != (xxh32(&input[4..end]) >> 8) as u8 {
@@ -214,6 +217,8 @@ impl Decoder {
     ) -> Result<(), DecompressError> {
         let length_field = u32::from_le_bytes(*input[*at..].first_chunk().ok_or(TRUNCATED)?);
         *at += 4;
+
+        // A length of 0 is the end mark. A content checksum after it must be complete, but is not verified.
         if length_field == 0 {
             if self.flags & CONTENT_CHECKSUM != 0 && input.len() - *at < 4 {
                 return Err(TRUNCATED);

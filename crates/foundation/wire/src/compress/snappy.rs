@@ -235,7 +235,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// Reads one tag: a run of literals or a copy.
+    /// Reads one tag: a run of literals or a copy. The low two bits of the tag give its kind, and the other six its
+    /// length field.
     #[inline]
     fn read_element(&mut self, block: &[u8], at: &mut usize) -> Result<(), DecompressError> {
         let tag = next_byte(block, at)?;

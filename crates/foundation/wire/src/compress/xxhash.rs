@@ -6,7 +6,7 @@ const P3: u32 = 0xc2b2_ae3d;
 const P4: u32 = 0x27d4_eb2f;
 const P5: u32 = 0x1656_67b1;
 
-/// The hash of `bytes`.
+/// The hash of `bytes`. The primes `P1` to `P5`, the rotations and the shifts are those of the xxHash32 specification.
 pub(super) fn xxh32(bytes: &[u8]) -> u32 {
     let (stripes, rest) = bytes.as_chunks::<16>();
     let mut hash = if bytes.len() >= 16 {

@@ -104,12 +104,16 @@ impl Decoder {
             let hint = self.context.decompress_stream(&mut target, &mut source);
             let hint = hint.map_err(|_| DecompressError::Corrupt(CompressionType::Zstd, "invalid frame"))?;
             let count = target.pos();
+
+            // zstd returns a hint of 0 when a frame is completely decoded and flushed.
             self.inside_frame = hint != 0;
 
             if count > 0 {
                 *at += source.pos();
                 return Ok(count);
             }
+
+            // Neither output nor progress inside a frame means that the input has ended early.
             if source.pos() == consumed && self.inside_frame {
                 return Err(DecompressError::Truncated(CompressionType::Zstd));
             }

@@ -511,6 +511,7 @@ pub(crate) fn plain_record(bytes: &[u8]) -> Option<PlainRecord> {
     let timestamp_delta = short_varint(bytes, &mut at)?;
     let offset_delta = short_varint(bytes, &mut at)?;
 
+    // `body` and `key` are positions in `bytes`. A negative length stands for a null key or value, which has no bytes.
     let body = at;
     let key_length = short_varint(bytes, &mut at)?;
     let key = at;

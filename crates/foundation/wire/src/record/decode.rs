@@ -139,6 +139,7 @@ impl Iterator for Records {
             self.at += plain.size;
             self.left -= 1;
 
+            // A negative length stands for a null key or value.
             let [key, value] =
                 [plain.key_length, plain.value_length].map(|length| usize::try_from(length).ok());
             return Some(Ok(Record {
@@ -150,6 +151,7 @@ impl Iterator for Records {
             }));
         }
 
+        // After an error the iteration ends.
         let item = self.read();
         if item.is_err() {
             self.left = 0;

@@ -39,6 +39,8 @@ impl<'a> RecordViews<'a> {
         Ok(Self { bytes: records, bases: DeltaBases::of(batch), left: count_of(batch)? })
     }
 
+    /// Reads the next record. `self.left` counts the records that remain, and must not be 0. In `plain`, a negative
+    /// length stands for a null key or value.
     fn read(&mut self) -> Result<RecordView<'a>, RecordsError> {
         self.left -= 1;
         let bytes = self.bytes;
@@ -58,6 +60,7 @@ impl<'a> RecordViews<'a> {
             });
         }
 
+        // The general parser's second argument says that this is the last record, which nothing may follow.
         let mut fields = Fields::default();
         let (prefix, end) = read_in_memory(bytes, self.left == 0, &mut fields)?;
         self.bytes = &bytes[end..];

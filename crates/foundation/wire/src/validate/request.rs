@@ -16,6 +16,8 @@ const UP_TO_PRODUCER_ID: usize = 51;
 /// # Errors
 /// The error for the response, which may apply to the whole request.
 pub fn only_batch(records: &[u8], version: i16) -> Result<Batch<'_>, Box<Refused>> {
+    // `without_log_start` refuses only this partition, and reports its log start offset as -1. `whole_request` refuses
+    // every partition of the request.
     let invalid = || Refused::without_log_start(ErrorCode::INVALID_RECORD);
     let unknown_error = || Refused::whole_request(ErrorCode::UNKNOWN_SERVER_ERROR, None);
 
@@ -43,6 +45,8 @@ pub fn only_batch(records: &[u8], version: i16) -> Result<Batch<'_>, Box<Refused
         NextEntry::Overflow => return Err(unknown_error()),
     }
 
+    // Kafka reads the header up to the producer ID to see whether the batch is transactional, and fails the whole
+    // request if those bytes are missing.
     if first.size < UP_TO_PRODUCER_ID {
         return Err(unknown_error());
     }

@@ -29,6 +29,8 @@ pub(super) fn rewrite(
 
     let mut payload = Vec::new();
     let limit = rules.max_message_bytes.saturating_sub(BATCH_HEADER_SIZE);
+
+    // `None` means that the size of the uncompressed input is not known in advance.
     let compressor = scratch.compressors.start(target, None, &mut payload);
     let mut rewriter = Rewriter {
         bases: DeltaBases::of(batch),
@@ -47,6 +49,8 @@ pub(super) fn rewrite(
     // Invalid records take precedence over an oversized result.
     checks.errors()?;
     let base_timestamp = rewriter.base_timestamp;
+
+    // `finish` returns false if the compressed records exceed `limit`.
     if !rewriter.sink.finish() {
         return Err(Refused::without_log_start(ErrorCode::MESSAGE_TOO_LARGE));
     }
