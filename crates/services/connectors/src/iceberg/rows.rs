@@ -113,16 +113,33 @@ impl Converter<'_> {
             (Kind::Int32, _) => {
                 self.integer(value).and_then(|number| number.try_into().ok()).map(Value::Int32)
             }
-            (Kind::Float64, Value::String(text)) if matches!(&**text, "NaN" | "Infinity" | "-Infinity") => {
+            (Kind::Float64, _) => self.double(value, source)?,
+            (Kind::Float32, _) => {
+                let text = value.to_string();
+                text.parse::<f32>()
+                    .ok()
+                    .filter(|number| number.to_string().parse::<f64>().ok() == text.parse().ok())
+                    .map(Value::Float32)
+            }
+            _ => None,
+        };
+
+        converted.ok_or_else(|| type_mismatch(value, column))
+    }
+
+    /// Converts a value for a `double` column. Returns `None` if the value does not fit.
+    fn double(&self, value: &Value, source: Option<&Schema>) -> Result<Option<Value>> {
+        Ok(match value {
+            Value::String(text) if matches!(&**text, "NaN" | "Infinity" | "-Infinity") => {
                 text.parse().ok().map(Value::Float64)
             }
-            (Kind::Float64, Value::Float32(number)) => Some(Value::Float64((*number).into())),
-            (Kind::Float64, _) if let Some(number) = value.as_i64() => {
+            Value::Float32(number) => Some(Value::Float64((*number).into())),
+            _ if let Some(number) = value.as_i64() => {
                 (number.unsigned_abs() <= 1 << 53).then_some(Value::Float64(number as f64))
             }
             // A fraction from plain JSON, such as a view's average, arrives as a decimal without a schema, and is
             // rounded.
-            (Kind::Float64, Value::Decimal(number))
+            Value::Decimal(number)
                 if source.is_none()
                     && self.release >= Release::V1_2
                     && !number.fits_f64()
@@ -135,20 +152,8 @@ impl Converter<'_> {
                 )?;
                 Some(number.to_f64().into())
             }
-            (Kind::Float64, _) => {
-                decimal(value).filter(Decimal::fits_f64).map(|number| number.to_f64().into())
-            }
-            (Kind::Float32, _) => {
-                let text = value.to_string();
-                text.parse::<f32>()
-                    .ok()
-                    .filter(|number| number.to_string().parse::<f64>().ok() == text.parse().ok())
-                    .map(Value::Float32)
-            }
-            _ => None,
-        };
-
-        converted.ok_or_else(|| type_mismatch(value, column))
+            _ => decimal(value).filter(Decimal::fits_f64).map(|number| number.to_f64().into()),
+        })
     }
 
     /// Converts a value for a column whose `kind` is `time`, `timestamp` or `timestamptz`, all of which hold microseconds.

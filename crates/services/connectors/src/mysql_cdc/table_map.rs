@@ -181,117 +181,177 @@ impl<'a> TableMap<'a> {
         charsets: &Charsets,
         is_mariadb: bool,
     ) -> Option<Result<Vec<(Column, Encoding)>>> {
-        let Self { codes, mut meta, nullable, mut optional, .. } = *self;
         let hidden = ColumnDefinition { name: HASH_COLUMN.to_owned(), ..ColumnDefinition::default() };
-        let mut signs =
-            optional[SIGNEDNESS].0.iter().flat_map(|byte| (0..8).map(move |bit| byte << bit & 0x80 != 0));
-        let mut texts = Collations::new(optional[DEFAULT_CHARSET], optional[DEFAULT_CHARSET + 1]);
-        let mut label_charsets =
-            Collations::new(optional[LABEL_DEFAULT_CHARSET], optional[LABEL_DEFAULT_CHARSET + 1]);
-        let mut key: Vec<_> = std::iter::from_fn(|| optional[PRIMARY_KEY].packed()).collect();
-        key.extend(std::iter::from_fn(|| optional[PRIMARY_KEY_WITH_PREFIXES].packed()).step_by(2));
+        let mut reader = ColumnReader::new(self, charsets, is_mariadb);
+        let primary_key = self.primary_key();
 
         let mut columns = Vec::new();
-        for (index, code) in codes.iter().enumerate() {
+        for (index, code) in self.codes.iter().enumerate() {
             let known = (!self.has_names()).then(|| known.get(index).unwrap_or(&hidden));
-            let name = match known {
-                Some(known) => known.name.clone(),
-                None => std::str::from_utf8(optional[NAMES].packed_bytes()?).ok()?.to_owned(),
-            };
-            let mut text = |fixed_length| {
-                texts.next(charsets).or_else(|| known?.charset.clone()).map(|charset| {
-                    if charset == "binary" { Type::Binary(fixed_length) } else { Type::Text(charset) }
-                })
-            };
-            let mut labels = |list: &mut Cursor<'_>| {
-                if let Some(known) = known {
-                    return Some(known.labels.clone()).filter(|labels| !labels.is_empty());
-                }
-                let charset = label_charsets.next(charsets)?;
-                (0..list.packed()?)
-                    .map(|_| Some(decode(&charset, list.packed_bytes()?).ok()?.into_owned()))
-                    .collect::<Option<Vec<_>>>()
+            let name = reader.name(known)?;
+            let (kind, encoding) = match reader.type_and_encoding(*code, &name, known)? {
+                Ok(supported) => supported,
+                Err(unsupported) => return Some(Err(unsupported)),
             };
 
-            let is_numeric = matches!(
-                *code,
-                code::TINY..=code::DOUBLE | code::LONG_LONG | code::INT24 | code::YEAR | code::DECIMAL
-            );
-            let unsigned = is_numeric && signs.next().or(known.map(|known| known.is_unsigned))?;
-            let integer = |bytes| (Type::Integer { bytes, unsigned }, Encoding::Number(bytes));
-            let short_prefix = |length: usize| Encoding::Prefixed(if length < 256 { 1 } else { 2 });
-            let (kind, encoding) = match *code {
-                code::TINY => integer(1),
-                code::SHORT => integer(2),
-                code::INT24 => integer(3),
-                code::LONG => integer(4),
-                code::LONG_LONG => integer(8),
-                code::FLOAT => (Type::Float, Encoding::Number(meta.byte()?)),
-                code::DOUBLE => (Type::Double, Encoding::Number(meta.byte()?)),
-                code::DECIMAL => {
-                    let (precision, scale) = (meta.byte()?, meta.byte()?);
-                    (Type::Decimal { precision, scale }, Encoding::Decimal { precision, scale })
-                }
-                code::BIT => {
-                    let bits = meta.byte()?.checked_add(meta.byte()?.checked_mul(8)?)?;
-                    (Type::Bit(bits), Encoding::Fixed(bits.div_ceil(8)))
-                }
-                code::YEAR => (Type::Year, Encoding::Number(1)),
-                code::DATE => (Type::Date, Encoding::Date),
-                code::TIME => (Type::Time, Encoding::Time(meta.byte()?)),
-                code::DATETIME => {
-                    meta.byte().map(|digits| (Type::DateTime(digits), Encoding::DateTime(digits)))?
-                }
-                code::TIMESTAMP => (Type::Timestamp, Encoding::Timestamp(meta.byte()?)),
-                code::VARCHAR => (text(0)?, short_prefix(meta.little(2)? as usize)),
-                code::BLOB => (text(0)?, Encoding::Prefixed(meta.byte()?)),
-                code::JSON => (Type::Json, Encoding::Prefixed(meta.byte()?)),
-                code::VECTOR => (text(0).and(Some(Type::Vector))?, Encoding::Prefixed(meta.byte()?)),
-                code::GEOMETRY => {
-                    // MariaDB lists a collation for a geometry column too, which must be consumed.
-                    if is_mariadb {
-                        text(0);
-                    }
-                    let logged_as_point = optional[GEOMETRY_TYPES].packed().map(|kind| kind == 1);
-                    let is_point = logged_as_point.or(known.map(|known| known.is_point))?;
-                    let kind = if is_point { Type::Point } else { Type::Geometry };
-                    (kind, Encoding::Prefixed(meta.byte()?))
-                }
-                code::STRING => match (meta.byte()?, meta.byte()?) {
-                    (code::ENUM, bytes) => {
-                        (Type::Enum(labels(&mut optional[ENUM_LABELS])?), Encoding::Number(bytes))
-                    }
-                    (code::SET, bytes) => {
-                        (Type::Set(labels(&mut optional[SET_LABELS])?), Encoding::Number(bytes))
-                    }
-                    // Two inverted bits of the type extend the length.
-                    (kind, low) => {
-                        let length = usize::from(!kind & 0x30) << 4 | usize::from(low);
-                        (text(length)?, short_prefix(length))
-                    }
-                },
-                other => {
-                    return Some(Err(Error::fatal(format!(
-                        "the column {name} has the unsupported binlog type {other}, such as a compressed column or a temporal one from before MySQL 5.6"
-                    ))));
-                }
-            };
-
-            let key = key.iter().position(|column| *column == index as u64).map(|place| place as i32);
-            let key = known.map_or(key, |known| known.key);
-            columns.push((
-                Column {
-                    name,
-                    kind,
-                    required: nullable[index / 8] >> (index % 8) & 1 == 0,
-                    key,
-                    default: None,
-                    has_computed_time: false,
-                },
-                encoding,
-            ));
+            let logged_key =
+                primary_key.iter().position(|column| *column == index as u64).map(|place| place as i32);
+            let key = known.map_or(logged_key, |known| known.key);
+            let required = self.nullable[index / 8] >> (index % 8) & 1 == 0;
+            let column = Column { name, kind, required, key, default: None, has_computed_time: false };
+            columns.push((column, encoding));
         }
         Some(Ok(columns))
+    }
+
+    /// Returns the indexes of the primary key's columns, in the key's order, if the event lists them.
+    fn primary_key(&self) -> Vec<u64> {
+        let mut plain = self.optional[PRIMARY_KEY];
+        let mut with_prefixes = self.optional[PRIMARY_KEY_WITH_PREFIXES];
+        let mut key: Vec<_> = std::iter::from_fn(|| plain.packed()).collect();
+        // In this list, each index is followed by the length of the column's prefix.
+        key.extend(std::iter::from_fn(|| with_prefixes.packed()).step_by(2));
+        key
+    }
+}
+
+/// Reads a table map's metadata column by column. Each list of the metadata has entries only for the columns that it
+/// applies to, so the columns must be read in order.
+///
+/// A method's `known` is the column's definition, which is given if the event has no names. Every method returns `None`
+/// if the event is malformed.
+struct ColumnReader<'a> {
+    meta: Cursor<'a>,
+    optional: [Cursor<'a>; 12],
+    /// The number of numeric columns so far, which is the index of the next bit of the signedness bitmap.
+    numeric_columns: usize,
+    text_collations: Collations<'a>,
+    label_collations: Collations<'a>,
+    charsets: &'a Charsets,
+    is_mariadb: bool,
+}
+
+impl<'a> ColumnReader<'a> {
+    fn new(map: &TableMap<'a>, charsets: &'a Charsets, is_mariadb: bool) -> Self {
+        let TableMap { meta, optional, .. } = *map;
+        Self {
+            meta,
+            optional,
+            numeric_columns: 0,
+            text_collations: Collations::new(optional[DEFAULT_CHARSET], optional[DEFAULT_CHARSET + 1]),
+            label_collations: Collations::new(
+                optional[LABEL_DEFAULT_CHARSET],
+                optional[LABEL_DEFAULT_CHARSET + 1],
+            ),
+            charsets,
+            is_mariadb,
+        }
+    }
+
+    fn name(&mut self, known: Option<&ColumnDefinition>) -> Option<String> {
+        match known {
+            Some(known) => Some(known.name.clone()),
+            None => Some(std::str::from_utf8(self.optional[NAMES].packed_bytes()?).ok()?.to_owned()),
+        }
+    }
+
+    /// Reads the type of the column `name`, whose type code is `code`. Returns an error for an unsupported type.
+    fn type_and_encoding(
+        &mut self,
+        code: u8,
+        name: &str,
+        known: Option<&ColumnDefinition>,
+    ) -> Option<Result<(Type, Encoding)>> {
+        let is_numeric = matches!(
+            code,
+            code::TINY..=code::DOUBLE | code::LONG_LONG | code::INT24 | code::YEAR | code::DECIMAL
+        );
+        let unsigned = is_numeric && self.is_unsigned(known)?;
+
+        let integer = |bytes| (Type::Integer { bytes, unsigned }, Encoding::Number(bytes));
+        let short_prefix = |length: usize| Encoding::Prefixed(if length < 256 { 1 } else { 2 });
+        let type_and_encoding = match code {
+            code::TINY => integer(1),
+            code::SHORT => integer(2),
+            code::INT24 => integer(3),
+            code::LONG => integer(4),
+            code::LONG_LONG => integer(8),
+            code::FLOAT => (Type::Float, Encoding::Number(self.meta.byte()?)),
+            code::DOUBLE => (Type::Double, Encoding::Number(self.meta.byte()?)),
+            code::DECIMAL => {
+                let (precision, scale) = (self.meta.byte()?, self.meta.byte()?);
+                (Type::Decimal { precision, scale }, Encoding::Decimal { precision, scale })
+            }
+            code::BIT => {
+                let bits = self.meta.byte()?.checked_add(self.meta.byte()?.checked_mul(8)?)?;
+                (Type::Bit(bits), Encoding::Fixed(bits.div_ceil(8)))
+            }
+            code::YEAR => (Type::Year, Encoding::Number(1)),
+            code::DATE => (Type::Date, Encoding::Date),
+            code::TIME => (Type::Time, Encoding::Time(self.meta.byte()?)),
+            code::DATETIME => {
+                self.meta.byte().map(|digits| (Type::DateTime(digits), Encoding::DateTime(digits)))?
+            }
+            code::TIMESTAMP => (Type::Timestamp, Encoding::Timestamp(self.meta.byte()?)),
+            code::VARCHAR => (self.text(known, 0)?, short_prefix(self.meta.little(2)? as usize)),
+            code::BLOB => (self.text(known, 0)?, Encoding::Prefixed(self.meta.byte()?)),
+            code::JSON => (Type::Json, Encoding::Prefixed(self.meta.byte()?)),
+            code::VECTOR => {
+                (self.text(known, 0).and(Some(Type::Vector))?, Encoding::Prefixed(self.meta.byte()?))
+            }
+            code::GEOMETRY => {
+                // MariaDB lists a collation for a geometry column too, which must be consumed.
+                if self.is_mariadb {
+                    self.text(known, 0);
+                }
+                let logged_as_point = self.optional[GEOMETRY_TYPES].packed().map(|kind| kind == 1);
+                let is_point = logged_as_point.or(known.map(|known| known.is_point))?;
+                let kind = if is_point { Type::Point } else { Type::Geometry };
+                (kind, Encoding::Prefixed(self.meta.byte()?))
+            }
+            code::STRING => match (self.meta.byte()?, self.meta.byte()?) {
+                (code::ENUM, bytes) => {
+                    (Type::Enum(self.labels(known, ENUM_LABELS)?), Encoding::Number(bytes))
+                }
+                (code::SET, bytes) => (Type::Set(self.labels(known, SET_LABELS)?), Encoding::Number(bytes)),
+                // Two inverted bits of the type extend the length.
+                (kind, low) => {
+                    let length = usize::from(!kind & 0x30) << 4 | usize::from(low);
+                    (self.text(known, length)?, short_prefix(length))
+                }
+            },
+            other => {
+                return Some(Err(Error::fatal(format!(
+                    "the column {name} has the unsupported binlog type {other}, such as a compressed column or a temporal one from before MySQL 5.6"
+                ))));
+            }
+        };
+        Some(Ok(type_and_encoding))
+    }
+
+    /// Reads whether the next numeric column is unsigned.
+    fn is_unsigned(&mut self, known: Option<&ColumnDefinition>) -> Option<bool> {
+        let (byte, bit) = (self.numeric_columns / 8, self.numeric_columns % 8);
+        self.numeric_columns += 1;
+        let logged = self.optional[SIGNEDNESS].0.get(byte).map(|bits| bits << bit & 0x80 != 0);
+        logged.or(known.map(|known| known.is_unsigned))
+    }
+
+    /// Reads the character set of the next character column, which decides whether the column is text or binary.
+    fn text(&mut self, known: Option<&ColumnDefinition>, fixed_length: usize) -> Option<Type> {
+        let charset = self.text_collations.next(self.charsets).or_else(|| known?.charset.clone())?;
+        Some(if charset == "binary" { Type::Binary(fixed_length) } else { Type::Text(charset) })
+    }
+
+    /// Reads the labels of the next ENUM or SET column. `list` is [`ENUM_LABELS`] or [`SET_LABELS`].
+    fn labels(&mut self, known: Option<&ColumnDefinition>, list: usize) -> Option<Vec<String>> {
+        if let Some(known) = known {
+            return Some(known.labels.clone()).filter(|labels| !labels.is_empty());
+        }
+
+        let charset = self.label_collations.next(self.charsets)?;
+        let list = &mut self.optional[list];
+        (0..list.packed()?).map(|_| Some(decode(&charset, list.packed_bytes()?).ok()?.into_owned())).collect()
     }
 }
 

@@ -72,47 +72,17 @@ impl Stream {
         if self.in_transaction {
             event.mark_transactional();
         }
-        let ((statement, change), sql) = (event.parse(), &event.sql.to_string());
+        let (statement, change) = event.parse();
+        let sql = &event.sql.to_string();
         self.origin.thread = Some(event.thread as i64);
+
+        self.note_catalog_changes(&statement, change.as_ref(), sql)?;
+        if let Some(change) = change {
+            self.update_history(&statement, &change, sql);
+        }
+
         let settings = self.settings.clone();
         let is_captured = |name: &Name| settings.takes_table(&name.database, &name.table);
-
-        if let Statement::Truncate(name) = &statement
-            && is_captured(name)
-        {
-            settings.selection.check_truncation(&name.database, &name.table)?;
-            self.repairs.note_ddl();
-        }
-        if sql.trim_start().get(..5).is_some_and(|verb| verb.eq_ignore_ascii_case("GRANT")) {
-            // The catalog shows only the tables that the user has a privilege for.
-            self.repairs.note_ddl();
-        }
-
-        self.may_have_other_tables |= change.is_some() || matches!(statement, Statement::Ddl(_));
-        if let Some(change) = &change {
-            self.repairs.note_ddl();
-            self.watch_schema_change(change);
-            // Defaults can change without a change of the table map.
-            self.definitions.clear();
-        }
-
-        if let (Some(change), Some(history)) = (change, &mut self.history) {
-            let definitions = history.edit();
-            change.apply(definitions);
-            definitions.charsets.retain(|database, _| settings.tracks_database(database));
-            definitions.tables.retain(|(database, _), _| settings.tracks_database(database));
-            if let Statement::Ddl(name) = &statement
-                && is_captured(name)
-                && definitions.tables.get(&(name.database.clone(), name.table.clone())) == Some(&None)
-            {
-                tracing::warn!(
-                    "the columns of {}.{} will be read from the catalog after: {sql:.300}",
-                    name.database,
-                    name.table
-                );
-            }
-        }
-
         match statement {
             Statement::Begin => self.in_transaction = true,
             Statement::Commit => self.in_transaction = false,
@@ -165,6 +135,58 @@ impl Stream {
             self.commit()?;
         }
         Ok(())
+    }
+
+    /// Notes that a statement may have changed the tables that the catalog shows. After a TRUNCATE of a captured table,
+    /// also schedules the table's repair, or reports that copies keep its rows.
+    fn note_catalog_changes(
+        &mut self,
+        statement: &Statement,
+        change: Option<&SchemaChange>,
+        sql: &str,
+    ) -> Result<()> {
+        if let Statement::Truncate(name) = statement
+            && self.settings.takes_table(&name.database, &name.table)
+        {
+            self.settings.selection.check_truncation(&name.database, &name.table)?;
+            self.repairs.note_ddl();
+        }
+        if sql.trim_start().get(..5).is_some_and(|verb| verb.eq_ignore_ascii_case("GRANT")) {
+            // The catalog shows only the tables that the user has a privilege for.
+            self.repairs.note_ddl();
+        }
+
+        self.may_have_other_tables |= change.is_some() || matches!(statement, Statement::Ddl(_));
+        if let Some(change) = change {
+            self.repairs.note_ddl();
+            self.watch_schema_change(change);
+            // Defaults can change without a change of the table map.
+            self.definitions.clear();
+        }
+        Ok(())
+    }
+
+    /// Applies a schema change to the schema history, if one is kept. Warns if the history then lacks the columns of a
+    /// captured table.
+    fn update_history(&mut self, statement: &Statement, change: &SchemaChange, sql: &str) {
+        let Some(history) = &mut self.history else { return };
+        let settings = &self.settings;
+
+        let definitions = history.edit();
+        change.apply(definitions);
+        definitions.charsets.retain(|database, _| settings.tracks_database(database));
+        definitions.tables.retain(|(database, _), _| settings.tracks_database(database));
+
+        if let Statement::Ddl(name) = statement
+            && settings.takes_table(&name.database, &name.table)
+            && definitions.tables.get(&(name.database.clone(), name.table.clone())) == Some(&None)
+        {
+            tracing::warn!(
+                "the columns of {}.{} will be read from the catalog after: {sql:.300}",
+                name.database,
+                name.table
+            );
+        }
     }
 
     /// Tells the table watch how a DDL statement may make the captured tables differ from their topics.
