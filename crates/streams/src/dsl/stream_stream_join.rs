@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use client::Record;
 
-use super::graph::{GraphNode, Role, stores};
+use super::graph::{Graph, GraphNode, Placement, Role, stores};
 use super::store_request::StoreUse;
 use super::stream::{KStream, pass_through};
 use super::time_windows::{TypedWindows, WindowSpec};
@@ -99,56 +99,27 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let right = other.repartitioned_for_join(part("-right"));
         let sources = left.place.copartition(&right.place);
 
-        // Each name consumes an index, so the names are generated in the order of Kafka Streams.
         let mut graph = self.place.graph.lock();
-        let left_window = graph.name_part(given, "-this-windowed", "KSTREAM-WINDOWED-");
-        let right_window = graph.name_part(given, "-other-windowed", "KSTREAM-WINDOWED-");
-        let JoinSideNames { prefixes, suffixes } = JoinSideNames::new(emits_unmatched);
-        let generated = prefixes.map(|prefix| graph.generate(prefix));
-        let side_name = |side: usize| part(suffixes[side]).unwrap_or_else(|| generated[side].clone());
-        let (this_name, other_name) = (side_name(0), side_name(1));
-        let name = graph.name_part(given, "-merge", "KSTREAM-MERGE-");
+        let names = JoinNames::generate(&mut graph, given, emits_unmatched);
 
         // Define a window store per side, and for left and outer joins the store of unmatched records.
         let materialized = next.store(StoreUse::Join).unwrap_or_default();
         let base = materialized.name.as_deref();
-        let store = |side: usize| {
-            let name = base.map_or(generated[side].clone(), |base| format!("{base}{}", suffixes[side]));
-            window_store(&format!("{name}-store"), &materialized, windows)
-        };
+        let store = |side| window_store(&names.window_store(side, base), &materialized, windows);
         let (keys, left_values, right_values) = (left.key_serde(), left.value_serde(), right.value_serde());
         let left_spec = WindowSpec { store: store(0), keys: keys.clone(), values: left_values.clone() };
         let right_spec = WindowSpec { store: store(1), keys: keys.clone(), values: right_values.clone() };
-        let outer_store_spec = (emits_unmatched.0 && !windows.eager).then(|| {
-            let suffix = if emits_unmatched.1 { "-outer-shared-join" } else { "-left-shared-join" };
-            let generated = || format!("KSTREAM-OUTERSHARED-{}", &generated[0][prefixes[0].len()..]);
-            let name = base.map_or_else(generated, |base| format!("{base}{suffix}"));
+        let outer_store = (emits_unmatched.0 && !windows.eager).then(|| {
+            let name = names.outer_store(base, emits_unmatched.1);
             let Materialized { kind, logged, .. } = materialized;
-            StoreSpec { name: format!("{name}-store"), layout: Layout::KeyValue, kind, logged }
+            let store = StoreSpec { name, layout: Layout::KeyValue, kind, logged };
+            OuterJoinStore { store, keys: keys.clone(), left_values, right_values }
         });
 
-        let window = |graph: &mut super::graph::Graph, parent, name: &str, make, store: &StoreSpec| {
-            let node = GraphNode::processor(name, make, stores(vec![store.clone()]), Vec::new());
-            graph.add_below(&[parent], node.with_role(Role::Window))
-        };
-        window(&mut graph, left.place.node, &left_window, store_records(&left_spec), &left_spec.store);
-        window(&mut graph, right.place.node, &right_window, store_records(&right_spec), &right_spec.store);
+        add_window_node(&mut graph, left.place.node, &names.windows[0], &left_spec);
+        add_window_node(&mut graph, right.place.node, &names.windows[1], &right_spec);
 
-        // Both sides run the same code, so the right side gets the user's functions with their arguments swapped.
-        let outer_store = outer_store_spec.map(|store| OuterJoinStore {
-            store,
-            keys: keys.clone(),
-            left_values,
-            right_values,
-        });
-        let id: Arc<str> = name.as_str().into();
-        let reversed: Join<R, V, J> = {
-            let join = join.clone();
-            Arc::new(move |right, left| join(left, right))
-        };
-        let matches_reversed: Matches<R, V> =
-            matches.clone().map(|matches| Arc::new(move |right: &R, left: &V| matches(left, right)) as _);
-        let this = Side {
+        let left_side = Side {
             windows,
             is_left: true,
             emits_unmatched: emits_unmatched.0,
@@ -157,67 +128,103 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
             own: left_spec.store.name.clone(),
             other: right_spec.clone(),
             outer_store: outer_store.clone(),
-            id: id.clone(),
+            id: names.merge.as_str().into(),
         };
-        let other_side = Side {
-            windows,
-            is_left: false,
-            emits_unmatched: emits_unmatched.1,
-            matches: matches_reversed,
-            join: reversed,
-            own: right_spec.store.name.clone(),
-            other: left_spec.clone(),
-            outer_store: outer_store.clone(),
-            id,
-        };
-        let (this, other_side) = (this.make(), other_side.make());
+        let right_side = left_side.opposite(left_spec.clone(), emits_unmatched.1);
 
         // Whether this is a self-join is known only at build time, so both forms are prepared.
-        let self_join_node = self_join(&left_spec, windows, join);
+        let make = [left_side.make(), right_side.make(), self_join(&left_spec, windows, join)];
         let nodes = JoinNodes {
-            name: name.clone(),
-            windows: [left_window.clone(), right_window.clone()],
-            sides: [this_name, other_name],
+            name: names.merge.clone(),
+            windows: names.windows,
+            sides: names.sides,
             stores: [right_spec.store, left_spec.store],
             outer_store: outer_store.map(|outer_store| outer_store.store),
-            make: [this, other_side, self_join_node],
+            make,
         };
-        let write = Arc::new(move |topology: &mut Topology, placement: &super::graph::Placement| {
-            nodes.write(topology, placement.is_self_join)
-        });
-        let mut node = GraphNode::new(&name, write);
-        node.role = Role::StreamJoin { other: right_window };
-        node.takes_null_keys = emits_unmatched.0 || emits_unmatched.1;
+        let node = nodes.into_graph_node(emits_unmatched.0 || emits_unmatched.1);
         let node = graph.add_below(&[left.place.node, right.place.node], node);
         drop(graph);
 
-        let mut place = left.place.at(node, name);
+        let mut place = left.place.at(node, names.merge);
         place.sources = sources;
         KStream::new(place, false, Some(keys), None)
     }
 }
 
-/// The parts of the names that Kafka Streams gives to the nodes and stores of a join's two sides (left, right).
-struct JoinSideNames {
-    /// The beginnings of generated names.
+/// The names that Kafka Streams gives to the nodes and stores of a join. Each array has the left side, then the right.
+struct JoinNames {
+    /// The nodes that store the records of each side.
+    windows: [String; 2],
+    /// The nodes that probe the other side's store.
+    sides: [String; 2],
+    /// The node that merges the results of both sides.
+    merge: String,
+    /// The generated names of `sides`. Unnamed stores are named after these, even if the join has a name.
+    generated: [String; 2],
+    /// The beginnings of the generated names.
     prefixes: [&'static str; 2],
     /// The endings that follow an explicit name.
     suffixes: [&'static str; 2],
 }
 
-impl JoinSideNames {
-    fn new((emits_unmatched_left, emits_unmatched_right): (bool, bool)) -> Self {
-        Self {
-            prefixes: [
-                if emits_unmatched_right { "KSTREAM-OUTERTHIS-" } else { "KSTREAM-JOINTHIS-" },
-                if emits_unmatched_left { "KSTREAM-OUTEROTHER-" } else { "KSTREAM-JOINOTHER-" },
-            ],
-            suffixes: [
-                if emits_unmatched_right { "-outer-this-join" } else { "-this-join" },
-                if emits_unmatched_left { "-outer-other-join" } else { "-other-join" },
-            ],
+impl JoinNames {
+    /// Names the nodes of a join. `given` is the join's explicit name.
+    fn generate(
+        graph: &mut Graph,
+        given: Option<&str>,
+        (emits_unmatched_left, emits_unmatched_right): (bool, bool),
+    ) -> Self {
+        let prefixes = [
+            if emits_unmatched_right { "KSTREAM-OUTERTHIS-" } else { "KSTREAM-JOINTHIS-" },
+            if emits_unmatched_left { "KSTREAM-OUTEROTHER-" } else { "KSTREAM-JOINOTHER-" },
+        ];
+        let suffixes = [
+            if emits_unmatched_right { "-outer-this-join" } else { "-this-join" },
+            if emits_unmatched_left { "-outer-other-join" } else { "-other-join" },
+        ];
+
+        // Each name consumes an index, so the names are generated in the order of Kafka Streams.
+        let left_window = graph.name_part(given, "-this-windowed", "KSTREAM-WINDOWED-");
+        let right_window = graph.name_part(given, "-other-windowed", "KSTREAM-WINDOWED-");
+        let generated = prefixes.map(|prefix| graph.generate(prefix));
+        let merge = graph.name_part(given, "-merge", "KSTREAM-MERGE-");
+
+        let sides = [0, 1].map(|side| match given {
+            Some(name) => format!("{name}{}", suffixes[side]),
+            None => generated[side].clone(),
+        });
+        Self { windows: [left_window, right_window], sides, merge, generated, prefixes, suffixes }
+    }
+
+    /// Returns the name of one side's window store. `base` is the explicit name of the join's stores.
+    fn window_store(&self, side: usize, base: Option<&str>) -> String {
+        match base {
+            Some(base) => format!("{base}{}-store", self.suffixes[side]),
+            None => format!("{}-store", self.generated[side]),
         }
     }
+
+    /// Returns the name of the store of unmatched records. `base` is the explicit name of the join's stores.
+    fn outer_store(&self, base: Option<&str>, is_outer: bool) -> String {
+        let suffix = if is_outer { "-outer-shared-join" } else { "-left-shared-join" };
+        let left_index = &self.generated[0][self.prefixes[0].len()..];
+        match base {
+            Some(base) => format!("{base}{suffix}-store"),
+            None => format!("KSTREAM-OUTERSHARED-{left_index}-store"),
+        }
+    }
+}
+
+/// Adds the node that stores one side's records below `parent`.
+fn add_window_node<K: 'static, V: 'static>(
+    graph: &mut Graph,
+    parent: usize,
+    name: &str,
+    spec: &WindowSpec<K, V>,
+) {
+    let node = GraphNode::processor(name, store_records(spec), stores(vec![spec.store.clone()]), Vec::new());
+    graph.add_below(&[parent], node.with_role(Role::Window));
 }
 
 /// Defines the window store of one side. The store keeps duplicates, because records may share a key and a timestamp.
@@ -244,6 +251,20 @@ struct JoinNodes {
 }
 
 impl JoinNodes {
+    /// Returns the single node of the DSL's graph that stands for these nodes.
+    fn into_graph_node(self, takes_null_keys: bool) -> GraphNode {
+        let name = self.name.clone();
+        let right_window = self.windows[1].clone();
+        let write = Arc::new(move |topology: &mut Topology, placement: &Placement| {
+            self.write(topology, placement.is_self_join)
+        });
+
+        let mut node = GraphNode::new(&name, write);
+        node.role = Role::StreamJoin { other: right_window };
+        node.takes_null_keys = takes_null_keys;
+        node
+    }
+
     fn write(&self, topology: &mut Topology, is_self_join: bool) -> crate::Result<()> {
         let [this, other_side, self_join_node] = &self.make;
         if is_self_join {
@@ -317,6 +338,28 @@ struct Side<K, T, O, J, L, R> {
 }
 
 impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Side<K, T, O, J, L, R> {
+    /// Returns the other side of the same join. `own_store` is the store with this side's records.
+    ///
+    /// Both sides run the same code, so the other side gets the user's functions with their arguments swapped.
+    fn opposite(&self, own_store: WindowSpec<K, T>, emits_unmatched: bool) -> Side<K, O, T, J, L, R> {
+        let join = self.join.clone();
+        let join: Join<O, T, J> = Arc::new(move |other, own| join(own, other));
+        let matches: Matches<O, T> =
+            self.matches.clone().map(|matches| Arc::new(move |other: &O, own: &T| matches(own, other)) as _);
+
+        Side {
+            windows: self.windows,
+            is_left: !self.is_left,
+            emits_unmatched,
+            matches,
+            join,
+            own: self.other.store.name.clone(),
+            other: own_store,
+            outer_store: self.outer_store.clone(),
+            id: self.id.clone(),
+        }
+    }
+
     fn make(self) -> NodeFactory {
         let side = Arc::new(self);
         Arc::new(move |setup| {
