@@ -203,6 +203,7 @@ impl Server {
         Self::start(options, schema_registry::Registry::Absent, functions).await
     }
 
+    /// Connects to the cluster, replays the command topic, and starts the queries and the background tasks.
     async fn start(
         mut options: Options,
         mut registry: schema_registry::Registry,
@@ -232,20 +233,10 @@ impl Server {
         let captured_tables = Arc::new(CapturedTables::new(client.clone(), admin.clone()));
 
         // Opening the command topic replays it, so the state first gets the functions that its statements may call.
-        let mut state = State::new(registry.schemas(), properties.clone());
-        let runtime = tokio::runtime::Handle::current();
-        state.schema_access = Some(schema_access::SchemaAccess { owners: owners.clone(), runtime });
-        state
-            .engine
-            .catalog
-            .functions
-            .extend(functions.into_iter().map(|function| (function.0.name.clone(), function.0)));
-        let state = Shared::new(base::sync::RwLock::new(state));
+        let state = initial_state(&registry, &properties, &owners, functions);
         let statements = Statements::open(&options, state.clone()).await?;
 
-        let directory =
-            options.state_dir.join(state_dir::name(&format!("_confluent-ksql-{}tables", options.service_id)));
-        let tables = Tables::open(&client, &directory, &properties).await?;
+        let tables = open_tables(&options, &client, &properties).await?;
         let processing_log = ProcessingLog::new(&properties, &options.service_id, producer.clone());
         let tenants = Arc::new(Tenants::new(admin.clone(), properties.limit(limits::USER_CONCURRENCY)));
         let read_only = ReadOnlyTopics::new(&properties)?;
@@ -294,12 +285,7 @@ impl Server {
         };
 
         let server = Self(Arc::new(inner));
-        server.spawn(server.0.tables.clone().maintain(server.0.state.clone()));
-        server.spawn(server.0.tables.halts.clone().maintain(server.0.state.clone(), server.0.owners.clone()));
-        server.spawn(server.0.tenants.clone().maintain());
-        server.spawn(monitor::run(Arc::downgrade(&server.0)));
-        server.spawn(topic_ids::maintain(Arc::downgrade(&server.0)));
-        server.start_views();
+        server.start_background_tasks();
         server.clear_abandoned_queries();
         if let Err(error) = server.create_processing_log().await {
             tracing::warn!(%error, "cannot create the processing log");
@@ -309,6 +295,17 @@ impl Server {
             return Err(error);
         }
         Ok(server)
+    }
+
+    /// Starts the tasks that run for as long as the server does.
+    fn start_background_tasks(&self) {
+        let inner = &self.0;
+        self.spawn(inner.tables.clone().maintain(inner.state.clone()));
+        self.spawn(inner.tables.halts.clone().maintain(inner.state.clone(), inner.owners.clone()));
+        self.spawn(inner.tenants.clone().maintain());
+        self.spawn(monitor::run(Arc::downgrade(inner)));
+        self.spawn(topic_ids::maintain(Arc::downgrade(inner)));
+        self.start_views();
     }
 
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -337,6 +334,29 @@ impl Server {
     pub(crate) fn read<T>(&self, reader: impl FnOnce(&State) -> T) -> T {
         reader(&self.0.state.read())
     }
+}
+
+/// Returns the state before any statement is replayed, with the user's `functions` in its catalog.
+fn initial_state(
+    registry: &schema_registry::Registry,
+    properties: &Properties,
+    owners: &Arc<Owners>,
+    functions: Vec<Function>,
+) -> Shared<State> {
+    let mut state = State::new(registry.schemas(), properties.clone());
+    let runtime = tokio::runtime::Handle::current();
+    state.schema_access = Some(schema_access::SchemaAccess { owners: owners.clone(), runtime });
+
+    let by_name = functions.into_iter().map(|function| (function.0.name.clone(), function.0));
+    state.engine.catalog.functions.extend(by_name);
+    Shared::new(base::sync::RwLock::new(state))
+}
+
+/// Opens the service's tables in their directory below the state directory.
+async fn open_tables(options: &Options, client: &Secured, properties: &Properties) -> Result<Arc<Tables>> {
+    let directory =
+        options.state_dir.join(state_dir::name(&format!("_confluent-ksql-{}tables", options.service_id)));
+    Tables::open(client, &directory, properties).await
 }
 
 pub(crate) fn client_of(options: &Secured<Options>) -> Secured {

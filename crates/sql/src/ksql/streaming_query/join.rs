@@ -138,16 +138,13 @@ impl Planner<'_> {
     /// Plans one join. `is_chained` says that the left input is the result of an earlier join of the same FROM clause.
     pub(super) fn join(
         &mut self,
-        mut left_input: Relation,
-        mut right_input: Relation,
+        left_input: Relation,
+        right_input: Relation,
         join: &statement::Join,
         is_chained: bool,
     ) -> Result<Relation> {
         let (left, right) = (&left_input.output, &right_input.output);
-        if left.scope.sources().iter().any(|source| right.scope.sources().contains(source)) {
-            return Err(Error::statement("Each side of a join needs a name of its own: give one an alias")
-                .at(join.right.at.0));
-        }
+        check_source_names(left, right, join)?;
 
         let mut scope = Scope(left.scope.0.iter().chain(&right.scope.0).cloned().collect());
         let Condition { keys: on, residual } =
@@ -170,13 +167,7 @@ impl Planner<'_> {
             self.residual_condition((left, right), &scope, join, residual, &of_left, is_left_key)?;
         let mut method = method(left, right, join, is_foreign.then_some(&of_left), is_chained)?;
         let Timing { route, time_spread, delay } = self.timing(left, right, join, &mut method);
-        if join.kind == JoinKind::Full && (on.len() > 1 || residual.is_some() && left.is_table()) {
-            return Err(Error::statement(format!(
-                "Invalid join condition: a FULL OUTER JOIN of tables has one row for each key, so it supports only one \
-                 equality. Got {}.",
-                join.on
-            )));
-        }
+        check_full_join(left, join, &on, residual.is_some())?;
 
         let (keys, pair) = result_layout(left, right, &on, join.kind, is_left_key, &mut scope)?;
 
@@ -201,20 +192,7 @@ impl Planner<'_> {
             && self.catalog.plan_version().checks_join_overflow()
             && of_left.iter().any(|expression| !matches!(expression, Expression::Slot(_)));
 
-        // A side that gets a new key has its null values counted by the step that sets the key.
-        for (side, _) in
-            [&mut left_input, &mut right_input].into_iter().zip(new_keys).filter(|(_, keys)| keys.is_none())
-        {
-            side.count_null_values();
-        }
-        let sides = if self.catalog.plan_version().repartitions_store_inputs() {
-            [
-                self.keyed_for_join(left_input, new_keys[0], route)?,
-                self.keyed_for_join(right_input, new_keys[1], route)?,
-            ]
-        } else {
-            [left_input, right_input]
-        };
+        let sides = self.keyed_sides([left_input, right_input], new_keys, route)?;
         output.partitioning = sides[0].output.partitioning;
 
         let (filter, residual) =
@@ -234,15 +212,34 @@ impl Planner<'_> {
             checks_foreign_key,
         }));
 
-        let within = join
-            .within
-            .map(|within| format!(" within {} ms before and {} ms after", within.before, within.after));
-        let joined = Relation::new(node, output)
-            .labeled(&format!("{:?} join", join.kind), format!("{}{}", join.on, within.unwrap_or_default()));
+        let joined =
+            Relation::new(node, output).labeled(&format!("{:?} join", join.kind), explain_detail(join));
         Ok(match filter {
             Some(filter) => joined.then(|input| Node::Filter(input, filter)),
             None => joined,
         })
+    }
+
+    /// Prepares both inputs for the join: gives each its new key, if it has one, and moves its rows along `route`.
+    /// A plan of version 1 does that with [`Self::version_1_routes`] instead.
+    fn keyed_sides(
+        &mut self,
+        mut inputs: [Relation; 2],
+        new_keys: [Option<&[Expression]>; 2],
+        route: plan::Route,
+    ) -> Result<[Relation; 2]> {
+        // A side that gets a new key has its null values counted by the step that sets the key.
+        for (input, new_key) in inputs.iter_mut().zip(new_keys) {
+            if new_key.is_none() {
+                input.count_null_values();
+            }
+        }
+
+        if !self.catalog.plan_version().repartitions_store_inputs() {
+            return Ok(inputs);
+        }
+        let [left, right] = inputs;
+        Ok([self.keyed_for_join(left, new_keys[0], route)?, self.keyed_for_join(right, new_keys[1], route)?])
     }
 
     /// Refuses sides whose partition counts or windows do not allow them to meet by key.
@@ -402,6 +399,35 @@ fn result_layout(
         false => None,
     };
     Ok((keys, Pair { left: left.scope.0.len(), right: right.scope.0.len(), synthetic }))
+}
+
+/// Describes a join's condition and window for EXPLAIN.
+fn explain_detail(join: &statement::Join) -> String {
+    let within = join
+        .within
+        .map(|within| format!(" within {} ms before and {} ms after", within.before, within.after));
+    format!("{}{}", join.on, within.unwrap_or_default())
+}
+
+/// Refuses a join whose sides have a source name in common.
+fn check_source_names(left: &Output, right: &Output, join: &statement::Join) -> Result<()> {
+    if left.scope.sources().iter().any(|source| right.scope.sources().contains(source)) {
+        return Err(Error::statement("Each side of a join needs a name of its own: give one an alias")
+            .at(join.right.at.0));
+    }
+    Ok(())
+}
+
+/// Refuses a FULL OUTER JOIN with several equalities, or of tables with a residual condition.
+fn check_full_join(left: &Output, join: &statement::Join, on: &[Equality], has_residual: bool) -> Result<()> {
+    if join.kind == JoinKind::Full && (on.len() > 1 || has_residual && left.is_table()) {
+        return Err(Error::statement(format!(
+            "Invalid join condition: a FULL OUTER JOIN of tables has one row for each key, so it supports only one \
+             equality. Got {}.",
+            join.on
+        )));
+    }
+    Ok(())
 }
 
 /// Refuses the combinations of streams and tables that cannot be joined.
