@@ -25,7 +25,7 @@ use transactions::TransactionCoordinator;
 
 use super::Settings;
 use super::balancer::BalancerThread;
-use super::cleaner::{CleanerMetrics, CleanerThreads};
+use super::cleaner::{CleanerMetrics, CleanerThreads, CleanerWaker};
 use super::coordinators::CoordinatorThread;
 use super::host_environment::Machine;
 use super::http::{self, Observed};
@@ -95,36 +95,32 @@ pub struct Node {
 impl Node {
     /// Starts a node, and returns once it serves requests.
     ///
+    /// The node binds its ports, opens its logs, joins the cluster, starts its background work, and only then admits
+    /// clients. [`Self::stop`] is the counterpart.
+    ///
     /// # Errors
     /// A message that gives the cause and the remedy.
     pub fn start(settings: Settings) -> Result<Self, StartError> {
         let clock = SystemClock::start();
         let config = settings.config;
+        let is_single_node = settings.is_single_node;
         let budget = Budget::claim();
         let network = start_network_threads(&config)?;
         let runtime = network.runtime();
         let entered = runtime.enter();
 
-        // Keys and ports come before the disk, so that a mistake in them leaves the log directories untouched.
+        // Load the keys and bind the ports first, so that a mistake in them leaves the log directories untouched.
         let security = runtime.block_on(NodeSecurity::load(&config, clock))?;
         let bound = listeners::bind_all(&config)?;
+
+        // Open the logs, and start the threads that move replicas between directories and follow the cluster's metadata.
         let mut machine = create_machine(&config, &network, budget, &security, clock);
-
         let node::Node { broker, dirs, metadata } =
-            open_storage(&config, settings.is_single_node, &bound, &mut machine, runtime)?;
-        broker.access().set_host(security.clone());
-        let registry = attach_schema_registry(&broker, &settings.registry);
-        if settings.is_single_node {
-            broker.wait_for_created_topics();
-        }
-        runtime.spawn(security.clone().watch(broker.clone()));
-
+            open_storage(&config, is_single_node, &bound, &mut machine, runtime)?;
+        let registry = prepare_broker(&broker, &security, &settings.registry, is_single_node, runtime);
         let spawn_error = StartError::spawning("the log directory threads");
         let movers = MoverThreads::start(&broker, clock).map_err(spawn_error)?;
-        let (serving, served) = oneshot::channel();
-        let metadata =
-            MetadataThread::start(metadata, &machine.parking, clock, machine.syncs.clone(), serving)
-                .map_err(spawn_error)?;
+        let (metadata, served) = start_metadata(metadata, &machine, clock).map_err(spawn_error)?;
 
         // Controller listeners accept connections first, because other nodes need the quorum to start.
         let (controllers, clients): (_, Vec<_>) =
@@ -133,36 +129,20 @@ impl Node {
         service.listen(&network, controllers);
         let watchdog = service.start_watchdog(&dirs, runtime).map_err(spawn_error)?;
 
-        // Joining the cluster may take indefinitely, so a signal must be able to end the wait.
-        let mut signals = match settings.handles_signals {
-            true => StopSignals::install().map_err(StartError::Signals)?,
-            false => StopSignals::default(),
-        };
-        if let Some(relay) = &mut machine.relay {
-            relay.start(&broker, clock).map_err(StartError::spawning("the relay threads"))?;
-        }
+        // Join the cluster. That may take indefinitely, so a signal must be able to end the wait.
+        let mut signals = stop_signals(settings.handles_signals)?;
+        start_relay(&mut machine, &broker, clock)?;
         runtime.block_on(until_served(served, &mut signals))?;
-        if security.current().is_secured {
-            // Clients must not be served with static settings that dynamic ones have replaced.
-            runtime.block_on(security.reload(&broker.layers()));
-        }
+        apply_dynamic_security(&security, &broker, runtime);
 
+        // Start the upkeep of the logs.
         let Machine { cleaner_waker, groups, transactions, shares, mut remote, relay, shards, .. } = machine;
-        let cleaner_metrics = Arc::new(CleanerMetrics::default());
-        let cleaner = CleanerThreads::start(
-            cleaner_waker,
-            broker.clone(),
-            dirs.clone(),
-            clock,
-            cleaner_metrics.clone(),
-        )
-        .map_err(StartError::spawning("the log cleaner threads"))?;
+        let (cleaner, cleaner_metrics) = start_cleaner(cleaner_waker, &broker, &dirs, clock)?;
         let scrubber = ScrubberThread::start(broker.clone(), clock).map_err(spawn_error)?;
 
-        // Backups, the balancer and the metrics are clients of the cluster, and log in as the services do.
+        // Start backups, the balancer and the metrics. They are clients of the cluster, and log in as the services do.
         let address = clients.first().map_or_else(String::new, address_of);
-        let for_services =
-            service_context(&config, settings.is_single_node, &address, &clients, &security, &broker)?;
+        let for_services = service_context(&config, is_single_node, &address, &clients, &security, &broker)?;
         if let Some(remote) = &mut remote {
             remote.start(&broker, clock, &for_services.client).map_err(StartError::TieredStorage)?;
         }
@@ -170,7 +150,7 @@ impl Node {
         start_periodic_tasks(&broker, &for_services, runtime, clock);
         service.start_http(runtime, settings.http, &for_services, cleaner_metrics)?;
 
-        // Clients are admitted only now that the broker is registered and unfenced.
+        // Admit clients, now that the broker is registered and unfenced.
         service.listen(&network, clients);
         let mirrors = start_mirrors(&config, &broker, &dirs, security, clock)?;
         drop(entered);
@@ -346,11 +326,78 @@ fn open_storage(
     Ok(opened)
 }
 
+/// Connects the broker to the node's security and schema registry before any request arrives. Returns the registry's
+/// client, if there is one.
+fn prepare_broker(
+    broker: &Arc<Broker>,
+    security: &Arc<NodeSecurity>,
+    registry: &RegistrySettings,
+    is_single_node: bool,
+    runtime: &Runtime,
+) -> Option<RegistryClient> {
+    broker.access().set_host(security.clone());
+    let registry = attach_schema_registry(broker, registry);
+    if is_single_node {
+        broker.wait_for_created_topics();
+    }
+    runtime.spawn(security.clone().watch(broker.clone()));
+    registry
+}
+
 /// Gives the broker its client for schema validation, if the node has or expects a schema registry.
 fn attach_schema_registry(broker: &Broker, settings: &RegistrySettings) -> Option<RegistryClient> {
     let registry = RegistryClient::new(settings)?;
     broker.schema_checks().set_registry(Arc::new(registry.clone()));
     Some(registry)
+}
+
+/// Starts the metadata thread, which joins the node to its cluster. The receiver is for [`until_served`].
+fn start_metadata(
+    metadata: node::Metadata,
+    machine: &Machine,
+    clock: SystemClock,
+) -> std::io::Result<(MetadataThread, oneshot::Receiver<()>)> {
+    let (serving, served) = oneshot::channel();
+    let thread = MetadataThread::start(metadata, &machine.parking, clock, machine.syncs.clone(), serving)?;
+    Ok((thread, served))
+}
+
+/// Installs the handlers of SIGTERM and SIGINT, unless the node runs inside another command.
+fn stop_signals(handles_signals: bool) -> Result<StopSignals, StartError> {
+    if handles_signals {
+        StopSignals::install().map_err(StartError::Signals)
+    } else {
+        Ok(StopSignals::default())
+    }
+}
+
+/// Starts replication through the object store, if it is enabled.
+fn start_relay(machine: &mut Machine, broker: &Arc<Broker>, clock: SystemClock) -> Result<(), StartError> {
+    if let Some(relay) = &mut machine.relay {
+        relay.start(broker, clock).map_err(StartError::spawning("the relay threads"))?;
+    }
+    Ok(())
+}
+
+/// Reloads the security settings of a secured node, so that clients are not served with static settings that dynamic
+/// ones have replaced.
+fn apply_dynamic_security(security: &Arc<NodeSecurity>, broker: &Broker, runtime: &Runtime) {
+    if security.current().is_secured {
+        runtime.block_on(security.reload(&broker.layers()));
+    }
+}
+
+/// Starts the log cleaner's threads. Also returns the metrics that those threads update.
+fn start_cleaner(
+    waker: CleanerWaker,
+    broker: &Arc<Broker>,
+    dirs: &Arc<LogDirs>,
+    clock: SystemClock,
+) -> Result<(CleanerThreads, Arc<CleanerMetrics>), StartError> {
+    let metrics = Arc::new(CleanerMetrics::default());
+    let threads = CleanerThreads::start(waker, broker.clone(), dirs.clone(), clock, metrics.clone())
+        .map_err(StartError::spawning("the log cleaner threads"))?;
+    Ok((threads, metrics))
 }
 
 /// Describes the node to its services: how they and their users reach the cluster, and who may log in to them.

@@ -15,6 +15,7 @@ use base::config::Properties;
 use net::key_stores::{self, Published};
 use service_runtime::supervisor::{Runner, STOP_TIMEOUT, Service, StaleState};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
@@ -144,22 +145,13 @@ impl ChildProcess {
         socket.set_nonblocking(true)?;
         events.set_nonblocking(true)?;
         let events = tokio::net::UnixDatagram::from_std(events)?;
-        let (reader, mut writer) = tokio::net::UnixStream::from_std(socket)?.into_split();
+        let (reader, writer) = tokio::net::UnixStream::from_std(socket)?.into_split();
 
         let (monitor, index) = (self.context.monitor.clone(), self.index);
         let sample = || monitor.record_memory(index, memory_of(id).unwrap_or(0));
         let mut sent_stores = None;
         let launch = encode(&self.launch(service, current(&sample(), &mut sent_stores)));
-
-        // A task writes the messages, so that a child that does not read cannot block the checks below.
-        let (orders, mut queue) = mpsc::unbounded_channel::<Order>();
-        tokio::spawn(async move {
-            writer.write_all(&launch).await?;
-            while let Some(order) = queue.recv().await {
-                writer.write_all(&encode(&order)).await?;
-            }
-            io::Result::Ok(())
-        });
+        let orders = spawn_writer(writer, launch);
 
         let mut users = self.context.user_host.clone().map(|host| UserServer::new(host, orders.clone()));
         let mut datagram = vec![0; DATAGRAM_MAX];
@@ -169,12 +161,9 @@ impl ChildProcess {
         let mut next_sample = Instant::now();
         let mut kill_at = None;
 
-        // Pings are counted instead of time, so that a pause of the whole machine is no stall.
         let mut pings = interval(PING_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut silence = Duration::ZERO;
-        // A short stall timeout applies only after the first answer, so that the service has time to start.
-        let mut silence_max = self.stall_timeout.max(STALL_TIMEOUT_DEFAULT);
+        let mut stall_detector = StallDetector::new(self.stall_timeout);
 
         loop {
             let mut limited = (&mut reader).take((REPORT_MAX - line.len()) as u64);
@@ -184,23 +173,18 @@ impl ChildProcess {
                 biased;
                 length = events.recv(&mut datagram) => {
                     let Some((thread, event)) = Event::decode(&datagram[..length?]) else { continue };
-                    evidence.record(thread, event);
-                    match event {
-                        Event::Refused(_) => {
-                            evidence.explain_growth();
-                            return Ok(Some(self.over_limit()));
-                        }
-                        Event::Resumed(work) => drop(self.suspensions.suspended.remove(work)),
-                        Event::Entered(_) | Event::Aborted => {}
+                    if let Some(failure) = self.handle_thread_event(thread, event, evidence) {
+                        return Ok(Some(failure));
                     }
                 }
 
                 _ = pings.tick() => {
-                    if silence >= silence_max {
-                        return Ok(Some((Reason::Stall, format!("it did not respond for {} s", silence.as_secs()))));
+                    if let Some(stall) = stall_detector.stall() {
+                        return Ok(Some(stall));
                     }
-                    monitor.record_silence(index, silence);
-                    silence += PING_INTERVAL;
+                    monitor.record_silence(index, stall_detector.silence);
+                    stall_detector.record_ping();
+
                     users.iter_mut().for_each(UserServer::send_changed_acls);
                     let allowance = sample();
                     evidence.update(allowance.used < allowance.bytes / 2);
@@ -213,8 +197,7 @@ impl ChildProcess {
                         evidence.explain_growth();
                         return Ok(Some(self.over_limit()));
                     }
-                    let pause = (allowance.free / GROWTH_BYTES_PER_MS).clamp(SAMPLE_INTERVAL_MS.0, SAMPLE_INTERVAL_MS.1);
-                    next_sample = Instant::now() + Duration::from_millis(pause);
+                    next_sample = Instant::now() + sample_interval(&allowance);
                 }
 
                 () = async { drop(stop.wait_for(|stop| *stop).await) }, if kill_at.is_none() => {
@@ -227,7 +210,7 @@ impl ChildProcess {
                         return Ok(reported);
                     }
                     match serde_json::from_slice(&std::mem::take(&mut line))? {
-                        Report::Pong => (silence, silence_max) = (Duration::ZERO, self.stall_timeout),
+                        Report::Pong => stall_detector.record_pong(),
                         Report::Users(request) => if let Some(users) = &mut users { users.handle(request).await },
                         Report::Findings(findings) => monitor.record_findings(index, findings),
                         Report::Failed(message) => reported = Some((Reason::Error, message)),
@@ -240,6 +223,25 @@ impl ChildProcess {
                 return Ok(None);
             }
         }
+    }
+
+    /// Records what happened on a thread of the child. Returns a failure if the child must be killed.
+    fn handle_thread_event(
+        &mut self,
+        thread: u32,
+        event: Event<'_>,
+        evidence: &mut Evidence,
+    ) -> Option<Failure> {
+        evidence.record(thread, event);
+        match event {
+            Event::Refused(_) => {
+                evidence.explain_growth();
+                return Some(self.over_limit());
+            }
+            Event::Resumed(work) => drop(self.suspensions.suspended.remove(work)),
+            Event::Entered(_) | Event::Aborted => {}
+        }
+        None
     }
 
     fn launch(&self, service: &dyn Service, current: Current) -> Launch {
@@ -276,6 +278,61 @@ impl ChildProcess {
             _ => (Reason::Crash, format!("its process ended with {status}")),
         }
     }
+}
+
+/// Detects a child that has stopped answering pings. Pings are counted instead of time, so that a pause of the whole
+/// machine is no stall.
+struct StallDetector {
+    /// One ping interval for each ping since the last answer.
+    silence: Duration,
+    /// The silence that counts as a stall now.
+    silence_max: Duration,
+    /// The configured stall timeout.
+    timeout: Duration,
+}
+
+impl StallDetector {
+    fn new(timeout: Duration) -> Self {
+        // A short stall timeout applies only after the first answer, so that the service has time to start.
+        Self { silence: Duration::ZERO, silence_max: timeout.max(STALL_TIMEOUT_DEFAULT), timeout }
+    }
+
+    fn record_ping(&mut self) {
+        self.silence += PING_INTERVAL;
+    }
+
+    fn record_pong(&mut self) {
+        self.silence = Duration::ZERO;
+        self.silence_max = self.timeout;
+    }
+
+    /// Returns the failure if the child has been silent for too long.
+    fn stall(&self) -> Option<Failure> {
+        if self.silence < self.silence_max {
+            return None;
+        }
+        Some((Reason::Stall, format!("it did not respond for {} s", self.silence.as_secs())))
+    }
+}
+
+/// Starts a task that writes `launch` to the child, and then each order from the returned sender. The writes have a task
+/// of their own so that a child that does not read cannot block its supervision.
+fn spawn_writer(mut writer: OwnedWriteHalf, launch: Vec<u8>) -> mpsc::UnboundedSender<Order> {
+    let (orders, mut queue) = mpsc::unbounded_channel::<Order>();
+    tokio::spawn(async move {
+        writer.write_all(&launch).await?;
+        while let Some(order) = queue.recv().await {
+            writer.write_all(&encode(&order)).await?;
+        }
+        io::Result::Ok(())
+    });
+    orders
+}
+
+/// Returns the time until the next sample of the memory, which is shorter the closer the service is to its limit.
+fn sample_interval(allowance: &Allowance) -> Duration {
+    let (shortest, longest) = SAMPLE_INTERVAL_MS;
+    Duration::from_millis((allowance.free / GROWTH_BYTES_PER_MS).clamp(shortest, longest))
 }
 
 /// Returns the settings to send with a ping. The key stores are included only if they differ from `sent_stores`.
