@@ -13,14 +13,16 @@ use std::time::{Duration, Instant};
 use base::ids::Offset;
 use client::admin::NewTopic;
 use client::{Consumer, IsolationLevel, Record, TopicPartition};
+use indicatif::ProgressBar;
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, failed};
 use terminal::flags::{Arguments, Flags, value};
 use terminal::progress;
-use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use super::cluster::LocalCluster;
 use super::delivery::deliver;
-use super::process::{Origin, Process};
+use super::process::{Origin, OutputLine, Process};
 use super::{Common, MEMBER, NODES, QUIET, SEED, count};
 pub(super) use clerk::run as work;
 use rules::{COMMANDS_PER_ORDER, Command, Orders};
@@ -48,14 +50,25 @@ const SETTINGS: &[(&str, &str)] = &[
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1000"),
 ];
 
-/// The clerk processes. Each is restarted when it exits.
+/// The clerk processes, by their numbers.
 struct Clerks {
     processes: Vec<Process>,
     arguments: [String; 3],
-    line_sender: tokio::sync::mpsc::UnboundedSender<super::process::OutputLine>,
+    line_sender: UnboundedSender<OutputLine>,
 }
 
 impl Clerks {
+    /// Starts all clerks, which send their output to `line_sender`.
+    fn start_all(server: &str, line_sender: UnboundedSender<OutputLine>) -> Result<Self> {
+        let arguments = [server.to_owned(), "commands".to_owned(), "events".to_owned()];
+        let mut clerks = Self { processes: Vec::new(), arguments, line_sender };
+        for number in 0..CLERKS {
+            let clerk = clerks.start(number)?;
+            clerks.processes.push(clerk);
+        }
+        Ok(clerks)
+    }
+
     fn start(&self, number: u32) -> Result<Process> {
         let [server, commands, events] = &self.arguments;
         let name = number.to_string();
@@ -74,6 +87,7 @@ impl Clerks {
     }
 }
 
+/// Runs the demo, and returns whether the rebuilt orders are right.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let common = Common::read(arguments, host, 1500)?;
     let orders = u64::from(count(arguments, "orders", 10_000)?);
@@ -87,19 +101,9 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     let admin = client::Admin::connect(client::ClientOptions::new(&server)).await?;
     let watch = common.host.watch(&server, None)?;
 
-    let copies = i16::try_from(common.nodes.min(3)).unwrap_or(3);
-    let topic = |name: &str| NewTopic::new(name).partitions(PARTITIONS).replication_factor(copies);
-    for made in admin.create_topics(&[topic("commands"), topic("events")], false).await? {
-        made?;
-    }
-
+    create_topics(&admin, common.nodes).await?;
     let (line_sender, mut lines) = unbounded_channel();
-    let arguments = [server.clone(), "commands".to_owned(), "events".to_owned()];
-    let mut clerks = Clerks { processes: Vec::new(), arguments, line_sender };
-    for number in 0..CLERKS {
-        let clerk = clerks.start(number)?;
-        clerks.processes.push(clerk);
-    }
+    let mut clerks = Clerks::start_all(&server, line_sender)?;
 
     let start = Instant::now();
     let sending = tokio::spawn(deliver(server.clone(), total, common.rate, move |index| {
@@ -120,30 +124,12 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
             return failed(format!("{done} of {total} commands became events before progress stopped."));
         }
 
-        while let Ok((who, line)) = lines.try_recv() {
-            // A killed clerk has been replaced already; one that exited on an error is replaced here.
-            if let (Origin::Member(number), Some(line)) = (who, line)
-                && !common.quiet
-            {
-                bar.suspend(|| console.line(format_args!("clerk {number}: {line}")));
-            }
-        }
+        print_clerk_output(&mut lines, common.quiet, &bar, console);
 
         // The kills are spread evenly over the processed commands.
         if killed < kills && done * (kills + 1) >= (killed + 1) * total {
             killed += 1;
-            let who = match killed % NODE_EVERY {
-                0 => {
-                    let id = 1 + u16::try_from(killed / NODE_EVERY).unwrap_or(0) % common.nodes;
-                    nodes.kill_and_restart(id)?;
-                    format!("node {id}")
-                }
-                _ => {
-                    let number = (killed % u64::from(CLERKS)) as u32;
-                    clerks.restart(number)?;
-                    format!("clerk {number}")
-                }
-            };
+            let who = kill(killed, &mut *nodes, common.nodes, &mut clerks)?;
             if !common.quiet {
                 let time = start.elapsed().as_secs_f64();
                 bar.suspend(|| console.line(format_args!("{time:6.2} s  kill -9: {who}")));
@@ -159,10 +145,58 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
         "{total} commands to {orders} orders in {seconds:.1} s; {killed} kills of a clerk or a node."
     ));
 
-    let (first, faults) = rebuild(&server).await?;
-    let (second, _) = rebuild(&server).await?;
+    let right = verify(&server, seed, orders, done, console).await?;
+    watch.hold(console).await;
+    Ok(right)
+}
+
+async fn create_topics(admin: &client::Admin, nodes: u16) -> Result<()> {
+    let copies = i16::try_from(nodes.min(3)).unwrap_or(3);
+    let topic = |name: &str| NewTopic::new(name).partitions(PARTITIONS).replication_factor(copies);
+    for made in admin.create_topics(&[topic("commands"), topic("events")], false).await? {
+        made?;
+    }
+    Ok(())
+}
+
+/// Prints the lines that the clerks have written since the last call, or discards them if `is_quiet`.
+fn print_clerk_output(
+    lines: &mut UnboundedReceiver<OutputLine>,
+    is_quiet: bool,
+    bar: &ProgressBar,
+    console: &mut Console,
+) {
+    while let Ok((who, line)) = lines.try_recv() {
+        if let (Origin::Member(number), Some(line)) = (who, line)
+            && !is_quiet
+        {
+            bar.suspend(|| console.line(format_args!("clerk {number}: {line}")));
+        }
+    }
+}
+
+/// Kills and restarts the node or the clerk whose turn it is at kill number `ordinal`. Returns the victim's name.
+fn kill(ordinal: u64, nodes: &mut dyn LocalCluster, node_count: u16, clerks: &mut Clerks) -> Result<String> {
+    if ordinal.is_multiple_of(NODE_EVERY) {
+        let id = 1 + u16::try_from(ordinal / NODE_EVERY).unwrap_or(0) % node_count;
+        nodes.kill_and_restart(id)?;
+        Ok(format!("node {id}"))
+    } else {
+        let number = (ordinal % u64::from(CLERKS)) as u32;
+        clerks.restart(number)?;
+        Ok(format!("clerk {number}"))
+    }
+}
+
+/// Rebuilds the orders twice, compares both results with the expected orders, and prints the verdict. `done` is the
+/// number of events that were read during the run.
+async fn verify(server: &str, seed: u64, orders: u64, done: u64, console: &mut Console) -> Result<bool> {
+    let total = orders * COMMANDS_PER_ORDER;
+    let (first, faults) = rebuild(server).await?;
+    let (second, _) = rebuild(server).await?;
     let bytes = [&first, &second, &rules::expected(seed, orders)].map(rules::bytes);
     let right = faults == 0 && done == total && bytes[0] == bytes[1] && bytes[0] == bytes[2];
+
     if right {
         console.line(format_args!(
             "Every order's events are numbered without a gap. Two rebuilds from offset 0 are byte-identical and match the expected orders."
@@ -175,7 +209,6 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
             bytes[0] == bytes[2]
         ));
     }
-    watch.hold(console).await;
     Ok(right)
 }
 
