@@ -561,18 +561,11 @@ impl Rewriter<'_> {
             } if as_string(pattern).is_some() => {
                 Some(template("pg_substring(_, _)", [take(expr), take(pattern)]))
             }
-            // A number with a large exponent becomes a double, because no decimal has the range of most such numbers.
             Expr::Value(number)
                 if let Value::Number(text, _) = &number.value
-                    && text
-                        .split_once(['e', 'E'])
-                        .is_some_and(|(_, exponent)| !matches!(exponent.parse(), Ok(-15..=15))) =>
+                    && has_large_exponent(text) =>
             {
-                let is_exact = text.parse().is_ok_and(|number| (1e15..1e28).contains(&number));
-                Some(literal(
-                    text,
-                    &if is_exact { DataType::Numeric(ExactNumberInfo::None) } else { DataType::Float8 },
-                )?)
+                Some(large_number(text)?)
             }
             Expr::Interval(interval)
                 if interval.leading_field.is_none()
@@ -599,11 +592,7 @@ impl Rewriter<'_> {
                     .or_else(|| Some(template("NOT (_ <> ALL (_))", [take(left), take(right)])))
             }
             Expr::AnyOp { left, compare_op, right, .. } if !matches!(**right, Expr::Subquery(_)) => {
-                let opposites = [("<>", "="), ("<", ">="), ("<=", ">"), (">", "<="), (">=", "<")];
-                let found = opposites.iter().find(|(symbol, _)| *symbol == compare_op.to_string());
-                found.map(|(_, opposite)| {
-                    template(&format!("NOT (_ {opposite} ALL (_))"), [take(left), take(right)])
-                })
+                any_as_negated_all(left, compare_op, right)
             }
             Expr::Substring { substring_from: Some(start), .. } if as_string(start).is_some() => {
                 return Err(Error::unsupported("substring with a pattern and an escape character"));
@@ -642,6 +631,25 @@ impl Rewriter<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a numeric literal has an exponent outside -15 to 15.
+fn has_large_exponent(text: &str) -> bool {
+    text.split_once(['e', 'E']).is_some_and(|(_, exponent)| !matches!(exponent.parse(), Ok(-15..=15)))
+}
+
+/// Returns the literal for a number with a large exponent. Most such numbers become doubles, because no decimal has
+/// their range.
+fn large_number(text: &str) -> Result<Expr> {
+    let is_exact = text.parse().is_ok_and(|number| (1e15..1e28).contains(&number));
+    literal(text, &if is_exact { DataType::Numeric(ExactNumberInfo::None) } else { DataType::Float8 })
+}
+
+/// Rewrites `left op ANY (right)` as the negation of an ALL. Returns `None` if the operator has no known opposite.
+fn any_as_negated_all(left: &mut Expr, compare_op: &BinaryOperator, right: &mut Expr) -> Option<Expr> {
+    let opposites = [("<>", "="), ("<", ">="), ("<=", ">"), (">", "<="), (">=", "<")];
+    let (_, opposite) = opposites.iter().find(|(symbol, _)| *symbol == compare_op.to_string())?;
+    Some(template(&format!("NOT (_ {opposite} ALL (_))"), [take(left), take(right)]))
 }
 
 impl VisitorMut for Rewriter<'_> {
