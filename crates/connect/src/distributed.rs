@@ -115,38 +115,14 @@ pub(crate) async fn start_on(
 
     let [configs, statuses, offsets] = topics.clone();
     let configs = Configs::open(async |replay| open(&worker, &configs, replay).await).await?;
-    let statuses = if is_alone {
-        let described = admin.describe_topics(&[statuses.topic.as_str().into()]).await?;
-        let worker = worker.clone();
-        let open_topic = move |replay| {
-            let (worker, statuses) = (worker.clone(), statuses.clone());
-            async move { open(&worker, &statuses, replay).await }
-        };
-        Statuses::of_lone_worker(described.iter().all(client::error::Result::is_ok), open_topic).await?
-    } else {
-        Statuses::open(async |replay| open(&worker, &statuses, replay).await).await?
-    };
-
-    let offsets = Offsets::open(async |replay| {
-        // The start does not wait for the end of this topic. A killed task may have left a transaction open there,
-        // which only the task's restart aborts. Each later read catches up instead.
-        let log: Box<dyn Log> = Box::new(TopicLog::start(&worker, &offsets, replay).await?);
-        if let Some(file) = properties.get("offset.storage.file.filename").filter(|_| is_alone) {
-            crate::embedded::import_offsets(file, &*log).await?;
-        }
-        Ok(log)
-    })
-    .await?;
+    let statuses = open_statuses(&worker, &admin, statuses, is_alone).await?;
+    let offsets_file = properties.get("offset.storage.file.filename").filter(|_| is_alone);
+    let offsets = open_offsets(&worker, &offsets, offsets_file.map(String::as_str)).await?;
 
     // The topics are checked again, because a mirror may have replaced one before its reader started.
     check_topics().await?;
 
-    let options = MembershipOptions {
-        group_id: config.string("group.id").to_owned(),
-        protocol_type: "connect".to_owned(),
-        session_timeout: config.millis("session.timeout.ms"),
-        rebalance_timeout: config.millis("rebalance.timeout.ms"),
-    };
+    let options = membership_options(&config);
     let (assignment, assigned) = watch::channel(if is_alone {
         Assignment { generation: 0, leader: None, work: AssignedWork::Everything }
     } else {
@@ -189,6 +165,54 @@ pub(crate) async fn start_on(
     let (stop, stopped) = watch::channel(false);
     worker.membership = Some((stop, tokio::spawn(member.run(stopped))));
     Ok(worker)
+}
+
+/// Opens the status store. A worker that `is_alone` may have no status topic yet.
+async fn open_statuses(
+    worker: &WorkerConfig,
+    admin: &client::Admin,
+    settings: TopicSettings,
+    is_alone: bool,
+) -> Result<Statuses> {
+    if !is_alone {
+        return Statuses::open(async |replay| open(worker, &settings, replay).await).await;
+    }
+
+    let described = admin.describe_topics(&[settings.topic.as_str().into()]).await?;
+    let worker = worker.clone();
+    let open_topic = move |replay| {
+        let (worker, settings) = (worker.clone(), settings.clone());
+        async move { open(&worker, &settings, replay).await }
+    };
+    Statuses::of_lone_worker(described.iter().all(client::error::Result::is_ok), open_topic).await
+}
+
+/// Opens the offset store, and imports the offsets of a standalone worker from `file_to_import`.
+async fn open_offsets(
+    worker: &WorkerConfig,
+    settings: &TopicSettings,
+    file_to_import: Option<&str>,
+) -> Result<Offsets> {
+    Offsets::open(async |replay| {
+        // The start does not wait for the end of this topic. A killed task may have left a transaction open there,
+        // which only the task's restart aborts. Each later read catches up instead.
+        let log: Box<dyn Log> = Box::new(TopicLog::start(worker, settings, replay).await?);
+        if let Some(file) = file_to_import {
+            crate::embedded::import_offsets(file, &*log).await?;
+        }
+        Ok(log)
+    })
+    .await
+}
+
+/// Returns the options with which the worker joins its group.
+fn membership_options(config: &Config) -> MembershipOptions {
+    MembershipOptions {
+        group_id: config.string("group.id").to_owned(),
+        protocol_type: "connect".to_owned(),
+        session_timeout: config.millis("session.timeout.ms"),
+        rebalance_timeout: config.millis("rebalance.timeout.ms"),
+    }
 }
 
 async fn open(worker: &WorkerConfig, settings: &TopicSettings, replay: Replay) -> Result<Box<dyn Log>> {
