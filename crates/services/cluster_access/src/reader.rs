@@ -170,6 +170,8 @@ impl Reader {
                 UNBOUNDED => position.now_or_never().transpose()?.map_or(span.from, |offset| offset.0),
                 _ => position.await?.0,
             };
+
+            // A followed partition may be idle for any time, so it always counts as progress.
             has_moved |= position > span.from || span.to == UNBOUNDED;
             span.from = span.from.max(position);
             if span.is_empty() {
@@ -181,6 +183,8 @@ impl Reader {
         if has_moved {
             self.last_progress = Instant::now();
         }
+
+        // The read has stalled if spans are still open and no partition has moved for three API timeouts.
         match self.open.values().next() {
             Some(span)
                 if poll_started.saturating_duration_since(self.last_progress)
@@ -255,6 +259,8 @@ impl Reader {
                 found.entry(partition).or_default().extend(records);
             }
             unread.retain(|span| !span.is_empty() && found[&span.partition].len() < count);
+
+            // The window grows eightfold, up to about a million offsets. A larger first window is kept.
             window = window.max(window.saturating_mul(8).min(1 << 20));
         }
 

@@ -89,6 +89,7 @@ impl Target {
         properties
             .extend(prefixed.into_iter().map(|(name, value)| (name["client.".len()..].to_owned(), value)));
 
+        // `set` returns whether the name is a setting of the Kafka client. Other names stay in `properties`.
         let mut kafka =
             Secured::from(ClientOptions { api_timeout: API_TIMEOUT, ..ClientOptions::new("127.0.0.1:9092") });
         for (name, value) in properties.clone() {

@@ -132,6 +132,8 @@ impl Session {
             return Ok(());
         }
 
+        // A command that can do without the services needs the broker, so an unreachable broker fails it. For other
+        // commands, the error is kept, and `find` may still try the usual ports.
         let published = if need == Need::Optional {
             Ok(self.ask_broker().await?)
         } else {
@@ -375,6 +377,8 @@ impl Session {
             && let Some(user_info) = self.target.kafka_user_info()
         {
             base = base.replacen("://", &format!("://{user_info}@"), 1);
+
+            // The login is now part of the URL, so the probe sends no other credential.
             probe = self.probe(service, &base, path, false).await;
         }
 

@@ -99,6 +99,8 @@ impl Session {
         let unavailable = |why: String| {
             Error::new(ErrorKind::Unavailable, format!("{} does not respond: {why}", service.title()))
         };
+
+        // The setting may list several URLs. Only the first is used.
         let url = self.url(service)?.split(',').next().unwrap_or_default();
         let client = self.clients.http[service as usize].get_or_init(|| {
             match self.target.trust(service).collect::<Properties>() {
@@ -114,6 +116,8 @@ impl Session {
                 request = request.basic_auth(user, Some(password));
             }
             Some(Credential::Bearer(token)) => request = request.bearer_auth(token),
+
+            // Without a credential, or with basic user info that has no colon, no login is added here.
             _ => {}
         }
         if let Some(body) = body {
@@ -150,6 +154,7 @@ impl Session {
             _ => ErrorKind::Unavailable,
         };
 
+        // A body that cannot be read or is not JSON counts as empty, so the message then names only the status.
         let body: Json =
             serde_json::from_slice(&http_server::read_body(response, RESPONSE_MAX).await.unwrap_or_default())
                 .unwrap_or_default();
