@@ -95,6 +95,8 @@ pub async fn measure(session: &Session) -> Result<Activity> {
     let metadata = admin.cluster().metadata();
     let brokers = Vec::from_iter(metadata.brokers.values());
     let responses = join_all(Vec::from_iter(brokers.iter().map(|broker| ask(admin, broker))));
+
+    // Fenced brokers are not asked, and are listed as not measured.
     let (responses, mut not_measured) = tokio::join!(responses, fenced_brokers(admin));
 
     let mut sums = Sums::default();
@@ -106,6 +108,8 @@ pub async fn measure(session: &Session) -> Result<Activity> {
                     "Not authorized: this needs Describe on the cluster.",
                 ));
             }
+
+            // Ottla's brokers report their activity in extra fields of the DescribeCluster response.
             Ok(DescribeClusterResponse { active_clients: Some(clients), active_topics, .. }) => {
                 for client in clients {
                     sums.add_client(client);

@@ -238,6 +238,9 @@ impl Plan {
     /// a leader cannot be copied, and gets none.
     fn moves(&self) -> Vec<execute::Move> {
         let (survey, id) = (&self.survey, |broker: &usize| self.survey.brokers[*broker].id);
+
+        // `current` is the partition as the cluster has it. `submitted` has the replicas that it will have once a
+        // reassignment in flight ends, and `target` has those of this plan.
         let rows =
             survey.partitions.iter().zip(&survey.layout.partitions).zip(&self.target.layout.partitions);
         let moves = rows.enumerate().filter_map(|(index, ((current, submitted), target))| {
@@ -291,11 +294,14 @@ pub async fn decommission(
 ) -> Result<()> {
     let goal = Goal::Drain(brokers.clone());
     plan.check_throttle(throttle)?;
+
+    // Cordoning all log directories (`*`) keeps new replicas off the brokers.
     set_cordon(admin, brokers, ConfigChange::Set("*".to_owned())).await?;
     plan.execute(admin, throttle, &mut report).await?;
 
     // A topic may have been created between the plan and the cordon, so the brokers are drained until they are empty.
     while !cluster_layout::replicas_on(admin, brokers).await?.is_empty() {
+        // A sample time of zero plans without measuring the write traffic.
         Plan::new(admin, &goal, Duration::ZERO).await?.execute(admin, throttle, &mut report).await?;
     }
 
@@ -307,6 +313,8 @@ pub async fn decommission(
             Err(error) if error.code() != Some(ErrorCode::BROKER_ID_NOT_REGISTERED) => {
                 return Err(error.into());
             }
+
+            // A broker that is not registered needs no unregistering, so that error counts as success.
             _ => {}
         }
     }

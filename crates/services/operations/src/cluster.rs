@@ -124,6 +124,9 @@ pub async fn overview(session: &Session) -> Result<Overview> {
 
     let (problems, others): (Vec<_>, Vec<_>) =
         report.findings.iter().partition(|finding| finding.makes_cluster_unhealthy());
+
+    // `troubles` is `None` if the principal may not check the cluster's health. The mirrors and the brokers' sizes are
+    // then left out too.
     let troubles =
         is_cluster_healthy.map(|_| Vec::from_iter(problems.iter().map(|finding| finding.sentence())));
     let warnings = others.iter().filter(|finding| finding.subject.kind == reports::findings::Kind::Broker);
@@ -160,6 +163,7 @@ pub async fn overview(session: &Session) -> Result<Overview> {
         })
     });
 
+    // Topics whose names begin with an underscore count as internal.
     Ok(Overview {
         cluster_id: admin.cluster().metadata().cluster_id.clone(),
         troubles: troubles.clone(),

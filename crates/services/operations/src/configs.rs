@@ -109,6 +109,7 @@ fn units(name: &str) -> Option<&'static Units> {
 
 /// Turns a value such as `7d` or `1.5 GiB` into the number that the config takes.
 pub(crate) fn without_unit(name: &str, text: &str) -> Result<String> {
+    // A plain number, and the value of a config that has no units, are passed on unchanged.
     let Some(units) = units(name).filter(|_| text.trim().parse::<i64>().is_err()) else {
         return Ok(text.to_owned());
     };
@@ -161,6 +162,7 @@ fn with_unit(name: &str, text: &str) -> Option<String> {
 /// # Errors
 /// The topic or broker does not exist, or the principal may not describe its configuration.
 pub async fn list(session: &Session, kind: ResourceType, name: &str) -> Result<Vec<ConfigRow>> {
+    // The `false` leaves out the synonyms of each config.
     let mut entries = session.admin().await?.describe_config(kind, name, false).await?;
     let is_topic = kind == ResourceType::Topic;
     let own = if is_topic { ConfigSource::DynamicTopic } else { ConfigSource::DynamicBroker };
@@ -250,6 +252,7 @@ pub async fn validate(session: &Session, topic: &str, changes: &Changes) -> Resu
 /// # Errors
 /// An unknown unit, topic or broker.
 pub async fn effect(session: &Session, kind: ResourceType, name: &str, changes: &Changes) -> Result<Effect> {
+    // The `true` asks for the synonyms, from which `inherited` finds the value of a config that is reset.
     let before = session.admin().await?.describe_config(kind, name, true).await?;
     let (mut after, mut sentences) = (before.clone(), Vec::new());
     for (config, text) in changes {
@@ -322,6 +325,8 @@ async fn deletion(
         let text = value(configs, name).or((name == "retention.ms").then_some("604800000"))?;
         text.trim().parse::<i64>().ok().filter(|limit| *limit >= 0 && has_policy(configs, "delete"))
     };
+
+    // `age` and `size` are set only if the change makes that limit tighter. A negative value means no limit.
     let [age, size] = ["retention.ms", "retention.bytes"]
         .map(|name| limit(after, name).filter(|new| limit(before, name).is_none_or(|old| *new < old)));
     let compacts = has_policy(after, "compact") && !has_policy(before, "compact");
@@ -344,6 +349,9 @@ async fn deletion(
                 "Retention may delete records. They cannot be counted in partition {index}."
             )));
         };
+
+        // `excess` is the share of the partition's bytes above the size limit. A partition that is missing from `kept`
+        // has no record after the cutoff, and so loses all.
         let excess =
             size.zip(partition.size).map_or(0.0, |(limit, bytes)| 1.0 - limit as f64 / bytes.max(1) as f64);
         let by_age = kept.get(&TopicPartition::new(name, *index)).unwrap_or(&end) - start;

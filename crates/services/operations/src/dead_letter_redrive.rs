@@ -99,6 +99,8 @@ pub async fn redrive(session: &Session, group: &str, topic: &str, dry_run: bool)
     let mut offsets = stored_progress(admin, &progress_group_id, topic).await?;
     let partitions = offset_snapshot::layout_of(admin, topic).await?.partitions.into_keys();
     let mut run = Run { session, group, layouts: HashMap::new(), seen: HashSet::new(), failed: Vec::new() };
+
+    // Dead letters that were deleted before any run saw them are reported, and the progress moves past them.
     run.pass_deleted(&mut offsets).await?;
 
     // Resume after the stored progress, unless the last dead letter that it covers was replaced or is gone. Such a
@@ -248,6 +250,9 @@ impl Run<'_> {
                     self.fail(&letter, format!("Partition {partition} does not exist."))
                 }
                 Some(origin) if self.seen.insert((origin.clone(), identity)) => own.push((origin, letter)),
+
+                // This run has already taken a dead letter for the same record. A leader that fails over may write one
+                // twice.
                 Some(_) => {}
             }
         }

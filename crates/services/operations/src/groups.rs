@@ -234,6 +234,9 @@ pub async fn describe(session: &Session, name: &str) -> Result<Description> {
     )
     .await
     .unwrap_or_default();
+
+    // `Some(None)` means that only markers follow. A partition that was not read has a known lag in time only if it
+    // has no lag.
     let lag_ms = |partition: &TopicPartition| match unread.get(partition) {
         Some(Some(next)) => (next.timestamp >= 0).then(|| (time::now_ms() - next.timestamp).max(0)),
         Some(None) => Some(0),
@@ -409,6 +412,8 @@ pub async fn plan_reset(
     to: Position,
 ) -> Result<Vec<OffsetReset>> {
     let admin = session.admin().await?;
+
+    // A group that does not exist yet can be reset too, and has no current offsets.
     let group = offset_snapshot::groups(admin, Some(name)).await?.pop();
     let state = group.as_ref().and_then(|group| group.listing.state);
     if let Some(state) = state

@@ -186,6 +186,8 @@ pub async fn graph(session: &Session) -> Result<Lineage> {
             let state = json!(group.listing.state.map(|state| state.to_string()));
             let id =
                 graph.owner(group).unwrap_or_else(|| graph.add("group", &group.listing.group_id, &state));
+
+            // The `false` says that the node reads the topic, and does not write it.
             graph.connect(&id, &topic, false, Some(lag));
         }
     }

@@ -155,6 +155,9 @@ impl<'a> Mirror<'a> {
     ) -> Result<Status> {
         let patterns = patterns.filter(|list| list.trim() != ".*");
         let mut before = self.status().await?.select(patterns)?;
+
+        // `state` is what the mirror is set to now, and `goal` is the state that its topics must reach. The last arm
+        // is a resume.
         let (state, goal) = match action {
             Action::Pause => (State::Paused, State::Paused),
             Action::Promote => (State::Promoting, State::Stopped),
@@ -167,13 +170,17 @@ impl<'a> Mirror<'a> {
         {
             return Err(Error::invalid(format!("The topic {name} is paused. Resume it first.")));
         }
+
+        // `is_whole` says whether the mirror's own state changes too. That is so without patterns, unless a mirror
+        // that has stopped is stopped again.
         let is_whole =
             patterns.is_none() && (before.mirror.state != State::Stopped || goal != State::Stopped);
         if is_whole && action == Action::Promote && before.mirror.topics.is_empty() {
             return Err(Error::invalid(format!("The mirror {} has no topics.", self.name)));
         }
 
-        // The commands are validated before the mirror's state changes, so that a refusal changes nothing.
+        // The commands are validated before the mirror's state changes, so that a refusal changes nothing. Pausing or
+        // resuming a whole mirror leaves out the topics that have stopped.
         let retain_affected = |status: &mut Status| {
             if patterns.is_none() {
                 status.mirror.topics.retain(|_, topic| goal == State::Stopped || topic.stored.stop.is_none());
@@ -211,7 +218,8 @@ impl<'a> Mirror<'a> {
             waited => waited?,
         };
 
-        // Wait briefly for the source's next response, so that the returned status includes it.
+        // Wait briefly for the source's next response, so that the returned status includes it. If the time runs out,
+        // the last status is returned, which is no error.
         if goal == State::Stopped {
             if is_whole {
                 self.set_state(State::Stopped).await?;

@@ -186,10 +186,13 @@ pub async fn layout_of(admin: &Admin, name: &str) -> Result<Topic> {
     })
 }
 
+/// Returns the partitions of these topics, or of all topics, without offsets and sizes. A topic that the broker cannot
+/// describe has its error code instead.
 async fn layout_or_errors(
     admin: &Admin,
     names: Option<&[Arc<str>]>,
 ) -> Result<Vec<(Arc<str>, Result<Topic, ErrorCode>)>> {
+    // The `false` keeps the broker from creating missing topics.
     let response =
         admin.cluster().retry("requesting metadata", || admin.cluster().ask_metadata(names, false)).await?;
     let topics = response.topics.into_iter().map(|topic| {
@@ -308,6 +311,8 @@ pub async fn add_sizes(admin: &Admin, topics: &mut Topics) {
         requests.spawn(async move { (leader, cluster.call(NodeId(leader), &request).await) });
     }
 
+    // A failed request leaves the sizes unknown. A future replica is the copy of a move between log directories, and
+    // does not count.
     for (leader, response) in requests.join_all().await {
         let sizes =
             response.iter().flat_map(|all| &all.results).flat_map(|dir| &dir.topics).flat_map(|topic| {
@@ -330,6 +335,7 @@ pub async fn add_sizes(admin: &Admin, topics: &mut Topics) {
 /// # Errors
 /// An unreachable cluster.
 pub async fn groups(admin: &Admin, only: Option<&str>) -> Result<Vec<Group>> {
+    // Empty filters list the groups of all states and types.
     let mut listings = admin.list_groups(&[], &[]).await?;
     listings.retain(|listing| only.is_none_or(|id| listing.group_id == id));
     listings.sort_by(|a, b| a.group_id.cmp(&b.group_id));
@@ -341,6 +347,8 @@ pub async fn groups(admin: &Admin, only: Option<&str>) -> Result<Vec<Group>> {
     let mut committed = admin.list_consumer_group_offsets(&ids(false)).await;
     let mut shared = admin.list_share_group_offsets(&ids(true)).await;
 
+    // A group whose offsets cannot be fetched is listed without offsets. A negative offset means that nothing is
+    // committed.
     let groups = listings.into_iter().map(|listing| {
         let committed = committed.remove(&listing.group_id).and_then(Result::ok).unwrap_or_default();
         let shared = shared.remove(&listing.group_id).and_then(Result::ok).unwrap_or_default();

@@ -121,6 +121,7 @@ pub(crate) async fn first_records(
         return Ok(found);
     }
 
+    // The `false` also reads uncommitted records, so an open transaction does not hold up the read.
     let mut options = reader::options(session, false);
     // Only one record is needed. A small limit is safe, because the broker always returns the first batch whole.
     options.max_partition_fetch_bytes = 4096;

@@ -88,6 +88,8 @@ pub async fn check(session: &Session, services: Services) -> Result<Status> {
     // If a mirror has a problem, its topics are added, so that the findings can be ordered by cause.
     if report.findings.iter().any(|finding| finding.subject.kind == Kind::Mirror && finding.is_problem()) {
         let mirrors = tokio::time::timeout(Duration::from_secs(1), mirrors::list(admin)).await;
+
+        // A timeout or an error leaves the mirrors' topics out.
         report.parts.extend(mirrors.into_iter().flatten().flatten().map(part_of_mirror));
     }
 

@@ -219,6 +219,8 @@ pub async fn create(
         .map(|(name, text)| Ok((name.clone(), configs::without_unit(name, text)?)))
         .collect::<Result<_>>()?;
     let topic = NewTopic { partitions, replication_factor, configs, ..NewTopic::new(name) };
+
+    // The `false` creates the topic, and does not only validate the request.
     let created = admin.create_topics(&[topic], false).await?.remove(0)?;
 
     // The controller responds before every broker has the topic. The caller's next request is likely to need it, so wait up to 2 s.

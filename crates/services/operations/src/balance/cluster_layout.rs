@@ -97,8 +97,12 @@ pub(super) async fn sizes_on(admin: &Admin, broker: NodeId) -> Result<HashMap<To
 }
 
 impl Survey {
+    /// Reads the brokers, partitions and reassignments of the cluster. `sample` is the time over which the write
+    /// traffic is measured.
     pub(super) async fn take(admin: &Admin, sample: Duration) -> Result<Self> {
         let traffic = traffic::measure(admin, sample).await?;
+
+        // An interrupted repair may have left a partition with fewer replicas than its recorded factor.
         let factors = recreate::recorded_factors(admin).await?;
         let up = admin.describe_cluster().await?.brokers;
         let registered = registered(admin).await?;
@@ -158,6 +162,8 @@ impl Survey {
                 .filter_map(|id| indexes.get(id).copied())
                 .collect();
 
+            // A replica is lost if it is offline, its broker has a failed log directory, and no directory of that
+            // broker lists it.
             let is_lost = |index: &usize| {
                 let Broker { id, directories, .. } = &survey.brokers[*index];
                 row.offline_replicas.contains(id)
@@ -165,6 +171,8 @@ impl Survey {
                     && !directories.iter().any(|dir| dir.sizes.contains_key(&name))
             };
             let lost: Vec<usize> = replicas.iter().copied().filter(is_lost).collect();
+
+            // Each replica must be either lost or in sync, and not both.
             let may_recreate = !is_in_flight
                 && replicas
                     .iter()
@@ -215,6 +223,7 @@ impl Survey {
             Goal::Replicate { factor, topics } => {
                 let mut unknown = topics.clone();
                 for (current, partition) in self.partitions.iter_mut().zip(&mut self.layout.partitions) {
+                    // This goal only adds replicas, so lost replicas are not repaired.
                     current.lost.clear();
                     let is_named = topics.contains(&*current.name.topic);
                     if is_named && partition.factor > *factor {
@@ -263,6 +272,8 @@ impl Survey {
         if active().next().is_none() {
             return refuse("No broker would be left that accepts replicas.".to_owned());
         }
+
+        // A mix of brokers with and without a rack is refused, unless lost replicas must be repaired.
         if let Some((with, without)) =
             active().find(|broker| broker.rack.is_some()).zip(active().find(|broker| broker.rack.is_none()))
             && !self.needs_repair()

@@ -130,7 +130,8 @@ impl Balancer {
             self.down_since.entry(*id).or_insert_with(Instant::now);
         }
 
-        // A broker acts if it has the lowest id, or if it must finish a round of its own.
+        // A broker acts if it has the lowest id, or if it must finish a round of its own. `own` is this broker's id,
+        // and `unfinished` has the brokers whose round is recorded and which are this one or down.
         let mut unfinished = unfinished_rounds(admin).await?;
         unfinished.retain(|id| *id == own || !up.contains(id));
         if up.first() != Some(&own) && !unfinished.contains(&own) {
@@ -164,6 +165,8 @@ impl Balancer {
                 plan.bytes()
             ));
 
+            // This broker's round is recorded by a marker config. The markers of the rounds that it takes over are
+            // deleted together with its own.
             record_rounds(admin, &[own], recreate::present()).await?;
             unfinished.retain(|id| *id != own);
             unfinished.push(own);

@@ -100,8 +100,8 @@ struct Run<'a> {
     progress: Progress,
 }
 
-/// Runs the moves under a throttle of `rate` bytes per second, and returns why some were left out. Once `is_wanted`
-/// returns false, the moves in flight are reverted and the run ends.
+/// Runs the moves under a throttle of `rate` bytes per second, or unthrottled if it is 0, and returns why some were
+/// left out. Once `is_wanted` returns false, the moves in flight are reverted and the run ends.
 pub(super) async fn run(
     admin: &Admin,
     mut moves: Vec<Move>,
@@ -109,6 +109,7 @@ pub(super) async fn run(
     mut report: impl FnMut(&Progress),
     is_wanted: impl Fn() -> bool,
 ) -> Result<Vec<String>> {
+    // `outruns` gives a reason if a new replica could never catch up under this throttle.
     let left_out = moves.iter().filter_map(|planned| planned.outruns(rate)).collect();
     moves.retain(|planned| planned.outruns(rate).is_none());
 
@@ -141,6 +142,7 @@ pub(super) async fn run(
             return Ok(Vec::new());
         }
 
+        // No move is started while another has ended without the metadata showing its target replicas yet.
         if run.unconfirmed_since.is_none() {
             run.start(rate).await?;
         }
@@ -169,6 +171,9 @@ impl Run<'_> {
     /// Starts the moves whose brokers have capacity: few enough copies, and live traffic that leaves half of the throttle.
     async fn start(&mut self, rate: u64) -> Result<()> {
         let (mut copies, mut traffic) = (BTreeMap::<NodeId, usize>::new(), BTreeMap::<NodeId, u64>::new());
+
+        // `admit` returns whether a move may run, and if so counts its load. A move that is in flight already is
+        // forced: it counts even without capacity.
         let mut admit = |planned: &Move, is_forced: bool| {
             let is_copy = planned.added().next().is_some();
             let involved = || planned.from.iter().copied().chain(planned.added()).filter(|_| is_copy);
@@ -214,6 +219,9 @@ impl Run<'_> {
             .filter(|planned| !planned.is_submitted)
             .map(|planned| (planned.partition.clone(), Some(planned.to.clone())))
             .collect();
+
+        // The `true` allows a change of the replication factor. An unknown partition is no error, because `collect`
+        // ends the move of a deleted topic.
         for (partition, result) in self.admin.alter_reassignments(&targets, true).await? {
             match result {
                 Err(error) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
@@ -324,6 +332,8 @@ impl Run<'_> {
                 let stuck = self.admin.describe_broker_configs(id, &[health_keys::MOVES]).await?;
                 Ok::<_, Error>((space::directories(self.admin, id).await?, stuck))
             };
+
+            // A broker that fails or is slow to respond is left out of this measurement.
             let Ok(Ok((directories, stuck))) = timeout(2 * PROGRESS_INTERVAL, describe).await else {
                 continue;
             };

@@ -54,11 +54,15 @@ pub(super) async fn remove_lost(admin: &Admin, moves: &[Move]) -> Result<()> {
         Some((format!("{FACTOR}{}.{index}.{}.{topic}", planned.to.len(), ids.get(topic)?), present()))
     };
     let records: Vec<_> = moves.iter().filter_map(record).collect();
+
+    // The empty resource name means the cluster-wide broker configs.
     admin.alter_config(ResourceType::Broker, "", &records).await?;
 
     let remaining =
         |planned: &Move| planned.from.iter().copied().filter(|id| !planned.recreated.contains(id)).collect();
     let targets = moves.iter().map(|planned| (planned.partition.clone(), Some(remaining(planned)))).collect();
+
+    // The `true` allows the replication factor to change, which a removal needs.
     for (partition, result) in admin.alter_reassignments(&targets, true).await? {
         result.map_err(|error| Error::from(error).at(partition))?;
     }

@@ -52,10 +52,12 @@ pub(super) fn find(survey: &Survey, balances: bool) -> Target {
 }
 
 /// Places the replicas, without choosing directories. `too_small` lists, for each partition, the brokers that lack the
-/// space for it.
+/// space for it. With `balances`, the replicas are also spread over racks, and the load is evened out.
 fn solve(survey: &Survey, too_small: &[Vec<usize>], balances: bool) -> Target {
     let mut movable = Layout { brokers: survey.layout.brokers.clone(), partitions: Vec::new() };
     let (mut staying, mut obstacles) = (Vec::new(), Vec::new());
+
+    // `submitted` has the replicas that the partition will have once a reassignment in flight ends.
     for (index, (current, submitted)) in survey.partitions.iter().zip(&survey.layout.partitions).enumerate() {
         let must_leave = |broker: &usize| {
             current.lost.contains(broker) || survey.layout.brokers[*broker].role == Role::Draining
@@ -108,6 +110,8 @@ fn solve(survey: &Survey, too_small: &[Vec<usize>], balances: bool) -> Target {
         recreated.extend(
             solved.replicas.iter().filter(|broker| lost.contains(broker)).map(|broker| (index, *broker)),
         );
+
+        // If some replicas must stay and no broker is new, the partition keeps its replicas as they are.
         if stays.is_empty() || solved.replicas.iter().any(|broker| !replicas.contains(broker)) {
             *replicas = [solved.replicas, stays].concat();
         }

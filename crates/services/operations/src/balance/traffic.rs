@@ -49,6 +49,8 @@ fn bytes_written(first: LocalLog, last: LocalLog) -> f64 {
     by_offsets(first).max(by_offsets(last)).max(growth)
 }
 
+/// Returns the size and the offsets of each leader's local log. A partition is left out if its size or one of its
+/// offsets is unknown.
 async fn local_logs(admin: &Admin) -> Result<HashMap<TopicPartition, LocalLog>> {
     let described = describe(admin, None).await?;
     let mut sizes = HashMap::new();

@@ -90,6 +90,9 @@ impl IcebergSink {
         let is_compacted = policy.contains("compact");
 
         let mut sink = Self::appending(topic, catalog, table);
+
+        // Change events are the records of a CDC connector. `apply_change_events` is told whether they have a key, and
+        // `check_history` warns if retention has deleted rows that the table would need.
         if sample.iter().any(Sampled::is_change_event) {
             sink.apply_change_events(sample.iter().any(|record| record.key_format.is_some()));
             sink.check_history(session, topic, policy).await?;

@@ -122,6 +122,9 @@ impl Mirror<'_> {
         }
 
         settings.insert(SOURCE_CLUSTER_ID.to_owned(), other_id);
+
+        // From here on, `patterns` are the topics that the new mirror discovers by itself. It discovers topics only if
+        // a whole mirror that has stopped is reversed.
         let patterns = (patterns.is_none() && forward.mirror.state == State::Stopped)
             .then(|| forward.mirror.started.clone().unwrap_or_else(|| ".*".to_owned()));
         let settings = forward.mirror.filters.clone().into_iter().chain(settings).collect();
@@ -221,6 +224,9 @@ impl Mirror<'_> {
         let (starts, mut rows) = (self.admin.list_offsets(&earliest).await?, Vec::new());
         for (partition, end) in self.admin.list_offsets(&wanted).await? {
             let (stored, to) = (stopped(forward, &partition.topic, partition.partition.0)?, end?.offset.0);
+
+            // `position(0)` is the offset from which the other cluster's copy has no holes: after its beginning, and
+            // after its last lost range.
             let (start, first_copied) = (starts[&partition].clone()?.offset.0, stored.position(0));
             if start < first_copied.min(to) {
                 return Err(Error::invalid(format!(
@@ -230,6 +236,8 @@ impl Mirror<'_> {
                 )));
             }
 
+            // The logs diverge where the copy ended, or earlier if the last copied leader epoch ends earlier in this
+            // cluster.
             let from = stored
                 .stopped_at
                 .unwrap_or(0)

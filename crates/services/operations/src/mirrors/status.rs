@@ -57,6 +57,9 @@ pub async fn list(admin: &Admin) -> Result<Vec<Status>> {
     let brokers = admin.describe_cluster().await?.brokers;
     let requests: Vec<_> = brokers.iter().map(|broker| reports_of(admin, broker.id).boxed()).collect();
     let mut responses = join_all(requests).await;
+
+    // An error is returned only if all brokers fail. Otherwise the failed brokers are skipped, like those that cannot
+    // mirror.
     if responses.iter().all(Result::is_err) {
         responses.pop().transpose()?;
     }
@@ -162,6 +165,8 @@ impl Status {
     /// Returns the summary with all topics, partitions and sentences.
     pub fn describe(&self) -> Description {
         let topics = self.mirror.topics.iter().map(|(name, topic)| {
+            // A row has the topic, the partition's index and the partition's report, which is `None` if no broker
+            // reported it.
             let states: BTreeSet<_> = self.rows(name).map(|row| row.2.map(|report| report.state)).collect();
             TopicRow {
                 topic: name.clone(),
@@ -197,6 +202,9 @@ impl Status {
         let row = |(topic, index, report): (&String, i32, Option<&PartitionReport>)| {
             let problem = report.and_then(|report| report.error.clone().or_else(|| report.stored.loss()));
             let aborted_from = report.and_then(|report| report.open_transaction);
+
+            // `uncopied` has the exact offsets that only the source has. It is known only for a stopped topic whose
+            // source has responded, and is not used for a partition that has failed.
             let uncopied = self.mirror.topics[topic]
                 .uncopied
                 .as_ref()
@@ -228,6 +236,7 @@ impl Status {
             })
         };
 
+        // The source may have more partitions than the copy. Those have no report.
         let only_at_source = self.mirror.topics.iter().flat_map(|(name, topic)| {
             topic
                 .uncopied

@@ -86,6 +86,8 @@ impl Decoder {
 
     /// Infers from a sample of the topic which binary formats its keys and values usually have.
     pub(super) fn learn(&mut self, sample: &Sample) {
+        // Binary data is neither printable nor has a schema. It is unframed if it does not even begin like a schema
+        // id. A format is usual if more than half of the sample has it.
         self.usual = [true, false].map(|is_key| {
             let (mut all, mut binary, mut unframed, mut widths) =
                 (0, 0, 0, std::collections::BTreeSet::new());
@@ -108,6 +110,7 @@ impl Decoder {
             }
         });
 
+        // The integers may be floats if more than 80% of the data that is not all zeros look like floats.
         self.may_be_floats = [true, false].map(|is_key| {
             let numbers =
                 Vec::from_iter(sample.with(is_key).filter(|(_, bytes)| bytes.iter().any(|byte| *byte != 0)));
@@ -185,6 +188,7 @@ impl Decoder {
         is_key: bool,
         length: usize,
     ) -> Option<Decoded<'a>> {
+        // Arrays of two have the entry for keys first, and that for values second.
         let (bytes, chosen) = (record.part(is_key)?, self.formats[usize::from(!is_key)]);
         let as_hex = || Decoded::new(Format::Hex, hex::encode(&bytes[..bytes.len().min(length)]));
         let plain = |format: Format| {
@@ -211,6 +215,8 @@ impl Decoder {
             Format::Integer | Format::Int64 => plain(Format::integer_of(bytes.len()).unwrap_or(chosen)),
             _ => plain(chosen),
         };
+
+        // Data that cannot be decoded is shown in hexadecimal, with the error.
         Some(decoded.unwrap_or_else(|error| Decoded { error: Some(error.message), ..as_hex() }))
     }
 

@@ -143,6 +143,8 @@ impl<'a> Destination<'a> {
         decoder.learn(&sample);
         let formats = options.choices.each_ref().map(|choice| choice.format);
         let previewer = (formats != [Format::Auto; 2]).then(|| Decoder::new(session, topic, formats));
+
+        // `choices[1]` is the choice for values. It is open if the user has named neither a format nor a schema.
         let record_subject = match options.choices[1].is_open() && sample.records.is_empty() {
             true => registry::record_subject(session, topic).await,
             false => None,
@@ -313,9 +315,13 @@ impl<'a> Destination<'a> {
     /// The broker would refuse the record.
     pub fn admit(&mut self, mut record: Record) -> Result<Record> {
         if let Some(key) = self.options.key.clone() {
+            // The `true` sets the key. The new key may belong in another partition.
             self.set(&mut record, true, &key)?;
             record.partition = None;
         }
+
+        // A new key, one that the sample lacks, is compared with the topic's conventions if the user has chosen no
+        // encoding for keys (`choices[0]`).
         if let Some(key) = &record.key
             && self.options.choices[0].is_open()
             && !self.options.raw
@@ -351,6 +357,7 @@ impl<'a> Destination<'a> {
         record.partition = partition.map(Into::into);
         self.limits.check(&record)?;
 
+        // `deleted_key` is set if the record is a tombstone for a key that the user has named.
         if let Some((key, index)) =
             record.key.as_ref().zip(partition).filter(|_| self.options.deleted_key.is_some())
             && !self.partitioning.seen_in(key).contains(&index)

@@ -181,6 +181,7 @@ impl Encoder {
             format => vec![Encoding::Plain(format)],
         };
 
+        // A choice is open if the user has named neither a format nor a schema.
         if choice.is_open()
             && let Some(usual) = decoder.usual(is_key)
         {
@@ -217,6 +218,8 @@ impl Encoder {
             match (decoded.error, decoded.schema) {
                 (Some(error), _) => _ = undecodable.get_or_insert(error),
                 (_, Some(typed)) => {
+                    // A text that would be encoded to other bytes than its record had is remembered with those bytes,
+                    // so that writing it again gives the same bytes.
                     if choice.schema_id.is_none()
                         && choice.subject.is_none()
                         && typed.encode(&decoded.text).is_ok_and(|encoded| encoded != own)
@@ -228,7 +231,11 @@ impl Encoder {
                     }
                     schema_count += 1;
                 }
+
+                // Empty data is no evidence of any format.
                 _ if own.data.is_empty() => {}
+
+                // Only the records of Kafka's internal topics are decoded without a specific format.
                 _ if decoded.format == Format::Auto => {
                     return Err(Error::invalid(format!("Kafka's own records need --{part}-format hex.")));
                 }
@@ -403,17 +410,22 @@ impl Encoder {
         let (mut fitting, mut errors) = (Vec::new(), Vec::new());
         for candidate in &self.candidates {
             match candidate.encode(text, self.is_avro_json) {
+                // The topic's consumers would misread these bytes, so the candidate is dropped without an error.
                 Ok(encoded) if self.is_unlike_sample(&encoded) => {}
                 Ok(encoded) => fitting.push((candidate, encoded)),
                 Err(error) => errors.push((candidate, error)),
             }
         }
 
+        // Each preference narrows the candidates, unless it would leave none.
         let mut prefer = |test: &dyn Fn(&Encoding, &Encoded) -> bool| {
             if fitting.len() > 1 && fitting.iter().any(|(encoding, encoded)| test(encoding, encoded)) {
                 fitting.retain(|(encoding, encoded)| test(encoding, encoded));
             }
         };
+
+        // First come the schemas whose records would be printed as this text, and then the bytes that equal a key of
+        // the sample.
         prefer(&|encoding, _| encoding.schema().is_none_or(|typed| typed.prints_as(text)));
 
         prefer(&|_, encoded| self.existing.contains(encoded));

@@ -19,6 +19,8 @@ pub fn line(decoder: &mut Decoder, record: &ConsumerRecord) -> String {
     let mut encodings = String::new();
     let [key, value] = [true, false].map(|is_key| {
         let Some(found) = decoder.decode(record, is_key) else { return "null".to_owned() };
+
+        // If decoding has replaced bytes that are not UTF-8, the data is printed in hexadecimal instead.
         let exact = record.part(is_key).filter(|_| found.is_lossy());
         let found = exact.map_or(found, |bytes| Decoded::new(Format::Hex, hex::encode(bytes)));
 
@@ -36,6 +38,9 @@ pub fn line(decoder: &mut Decoder, record: &ConsumerRecord) -> String {
             return Json::from(found.text).to_string();
         }
         let embedded = on_one_line(&found.text);
+
+        // The exact text is added if embedding has changed it, or if the JSON `null` would read as an absent key or
+        // value.
         if embedded != found.text || embedded == "null" {
             add("text", found.text.into());
         }

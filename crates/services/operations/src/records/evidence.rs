@@ -41,6 +41,7 @@ impl Evidence {
         Partitioning::infer(keys, self.partition_count.max(1))
     }
 
+    /// Gathers the evidence of a topic that exists. What cannot be read gives a note, and no error.
     async fn of_existing(
         session: &Session,
         admin: &Admin,
@@ -49,6 +50,8 @@ impl Evidence {
         options: &WriteOptions,
     ) -> Self {
         let mut notes = Notes::default();
+
+        // `|_| false` says that the first, small window of records is never enough for the sample.
         let sample = Sample::take(session, topic, layout, |_| false).await.unwrap_or_else(|error| {
             notes.add(format!(
                 "The encoding and partitioning of {topic} were not checked, because it cannot be read: {error}"

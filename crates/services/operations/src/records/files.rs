@@ -132,7 +132,8 @@ pub fn records(destination: &mut Destination<'_>, bytes: &[u8], mut options: Opt
     }
 
     let lines = || bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    // The binary data in a dump of kcat has no text encoding.
+    // The binary data in a dump of kcat has no text encoding. `choices[1].is_open()` means that the user has chosen no
+    // encoding for values.
     let is_binary_dump = options.encoding.is_none()
         && options.file_type != Some(FileType::Text)
         && destination.options.choices[1].is_open()
@@ -150,6 +151,7 @@ pub fn records(destination: &mut Destination<'_>, bytes: &[u8], mut options: Opt
         (values.into_iter().map(|(number, text)| (number, text.into_bytes())).collect(), unit)
     };
 
+    // The first item decides the form: whether each item is only a value, or a whole record as some tool prints it.
     let mut form = match items.first() {
         Some((_, first)) if options.file_type != Some(FileType::Text) => {
             Form::of(first, options.key_field.is_some(), destination)
@@ -202,6 +204,7 @@ fn whole_file(destination: &mut Destination<'_>, bytes: &[u8], options: &Options
     destination.admit(record)
 }
 
+/// Splits a workbook or a text file into the texts of its values. The rows of a table become JSON objects.
 fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
     if options.separator.is_some()
         && (spreadsheets::workbook::is_workbook(bytes)
@@ -220,6 +223,8 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
             };
             Error::invalid(cause + remedy)
         })?;
+
+        // The `false` says that the numbers of a workbook never have decimal commas.
         return table::objects(rows, "row", false, options);
     }
 
@@ -242,6 +247,7 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
     let separator = options.separator.as_deref().map(parse_separator).transpose()?;
     let file_type = options.declared_type().unwrap_or_else(|| type_by_content(&text, &mut notes));
     if !matches!(file_type, FileType::Csv | FileType::Excel) {
+        // Only a table has columns, so the names of typed columns are checked against an empty header.
         options.column_types.check_names(&[])?;
     }
 
@@ -252,6 +258,7 @@ fn read(bytes: &[u8], options: &Options) -> Result<Contents> {
         FileType::Csv | FileType::Excel => table::csv(&text, separator, options),
         FileType::Binary => unreachable!("a binary file is not read as text"),
         FileType::Json | FileType::Records => {
+            // The second argument says whether the file may be one array of values, which a file of JSON lines is not.
             json(&text, ![".jsonl", ".ndjson"].iter().any(|end| options.name.to_lowercase().ends_with(end)))
         }
         FileType::Text => {

@@ -114,6 +114,8 @@ impl GroupReader {
         if limit == 0 || self.is_at_end().await? {
             return Ok(None);
         }
+
+        // `ends` is `None` if the topics are followed, and then waiting is no error.
         if self.ends.is_some() && self.last_progress.elapsed() > PROGRESS_TIMEOUT {
             let message = format!(
                 "Group '{}' does not finish its rebalance, or a partition is unavailable.",

@@ -100,6 +100,9 @@ impl Partitioning {
                 .filter(|(hash, partition)| hash % count != *partition && hash % earlier != *partition);
             strays.nth(known.len() / 10).is_none()
         };
+
+        // Murmur2, the default of Kafka's Java client, needs no evidence. For another hash, the keys must be too many
+        // to fit by chance.
         let is_evident = |candidate: &Partitioner, count: usize| {
             *candidate == Partitioner::Murmur2 || (count as f64).powi(known.len() as i32) >= ODDS
         };

@@ -113,6 +113,7 @@ pub(super) struct Importer {
 }
 
 impl Importer {
+    /// Notes which schemas a line of the export defines and uses. `record` is that line's record.
     pub(super) fn add(&mut self, line: &Json, record: &Record) -> Result<()> {
         for (is_key, frame) in
             [true, false].into_iter().filter_map(|is_key| Some((is_key, Frame::of(record, is_key)?)))
@@ -149,6 +150,8 @@ impl Importer {
     }
 
     /// Keeps only the schemas that will be registered. Records with any other schema keep their ids.
+    ///
+    /// `TOPIC` in an exported subject stands for the name of the destination.
     pub(super) fn check(&mut self, destination: &mut Destination<'_>) -> Result<()> {
         let definitions = std::mem::take(&mut self.definitions);
         if self.has_bare_ids || definitions.values().any(Option::is_none) {
@@ -201,6 +204,8 @@ impl Importer {
     /// Registers the schemas, and gives the records their new ids.
     pub(super) fn register(&self, destination: &mut Destination<'_>, records: &mut [Record]) -> Result<()> {
         let (registry, mut new_ids) = (destination.session.registry()?, BTreeMap::new());
+
+        // `old` is the schema's id in the export, with whether the schema is for keys.
         for (old, definition) in &self.definitions {
             let Definition { subject, schema } = definition.as_ref().expect("it has been checked");
             let subject = subject.replace(TOPIC, &destination.topic);
@@ -232,6 +237,8 @@ impl Importer {
                     continue;
                 };
                 let Some(&id) = new_ids.get(&(frame.id, is_key)) else { continue };
+
+                // The new id goes where the old one was: into the header, or else to the start of the data.
                 *encoded.header.as_mut().unwrap_or(&mut encoded.data) =
                     [&id.to_bytes()[..], &frame.rest].concat().into();
                 encoded.put(record, is_key);

@@ -174,6 +174,8 @@ impl SchemaDecoder {
         self.schemas.insert(id, Ok(schema));
     }
 
+    /// Decodes a key or value by the schema that its frame names. `is_doubtful` says that the data may only happen to
+    /// begin like a schema id. Unknown ids of such data have a counter and a limit of their own.
     pub(super) fn decode(
         &mut self,
         frame: Frame,
@@ -281,6 +283,9 @@ pub(super) fn writable_types(
                     .unwrap_or_else(|| RecordType::all(schema, None))
             }
         };
+
+        // The id is written as in the sample if the sample has it in a header, or if the schema is known only by its
+        // GUID and so has a negative number.
         let by_header = of_schema.first().filter(|typed| typed.is_in_header || schema.id < 0);
         let (id, is_in_header) = by_header
             .map_or((Some(SchemaId::Number(schema.id)), false), |typed| (typed.id, typed.is_in_header));

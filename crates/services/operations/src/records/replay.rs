@@ -188,6 +188,9 @@ impl<'a> Replay<'a> {
             value: record.value.clone(),
             ..Record::new(topic)
         };
+
+        // A copy into a chosen target is partitioned with regard to its source. A record that returns to its origin
+        // has the partition of its headers, if they name one.
         if self.target.is_some() {
             destination.admit_copy(copy, &self.source.partitioning)
         } else {

@@ -36,6 +36,7 @@ impl Sample {
         topic: &Topic,
         suffices: fn(&Self) -> bool,
     ) -> Result<Self> {
+        // The `false` includes uncommitted records.
         let mut reader = Reader::new(session, name, false).await?;
         let led = topic.partitions.iter().filter(|(_, partition)| partition.leader.is_some());
         let led: Vec<_> = led.map(|(index, _)| reader.partition(*index)).collect();
@@ -46,10 +47,14 @@ impl Sample {
             .map(|partition| Span::new(partition.partition.0, starts[partition].0, ends[partition].0));
         let (logs, mut sample) = (Vec::from_iter(logs.filter(|log| !log.is_empty())), Self::default());
 
+        // `affordable` is the window that would read about `BYTES_WANTED`, judged by the previous window.
         let mut affordable = usize::MAX;
         for wanted in WINDOWS {
             let window = wanted.min(affordable);
             let (mut unread, mut bytes) = (logs.clone(), 0);
+
+            // Each window is taken from the end of its log. Of many partitions, only `PARTITIONS_MAX` are read at
+            // most, evenly spaced.
             reader.start(
                 unread
                     .iter_mut()
@@ -70,6 +75,8 @@ impl Sample {
                 && reader.open.is_empty()
                 && unread.iter().all(|log| log.is_empty());
             affordable = window * BYTES_WANTED / bytes.max(1);
+
+            // `with(false)` yields the records whose value is not empty.
             let has_values = sample.with(false).next().is_some();
             if sample.is_complete
                 || affordable <= window

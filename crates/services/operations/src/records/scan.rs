@@ -193,6 +193,9 @@ impl Scan {
         }
         queued.retain(|span| !span.is_empty());
         let total = length(&queued);
+
+        // A limit that no page has met needs a `Search`, which finds the newest or oldest matches of all partitions. A
+        // limit above `SORTED_MAX` on the oldest matches is only counted off.
         if let Some(count) = limit
             .filter(|count| has_one_span_per_partition && !query.follow && (newest || *count <= SORTED_MAX))
         {
@@ -251,6 +254,7 @@ impl Scan {
             return Ok(None);
         }
 
+        // The reader takes one span of each partition at a time, the lowest offsets first.
         if self.reader.open.is_empty() {
             self.queued.sort_unstable();
             let mut seen = BTreeSet::new();
@@ -427,6 +431,8 @@ struct Offsets {
     held_back: i64,
 }
 
+/// Resolves the query's start and end, or the spans that it resumes, to offsets within each partition's log. Also
+/// counts the offsets that open transactions hold back.
 async fn offsets(
     session: &Session,
     reader: &Reader,
@@ -507,7 +513,10 @@ impl Matcher {
         matches
     }
 
+    /// Returns whether a record passes all conditions of the query. The error says why a condition could not be
+    /// evaluated.
     fn test(&mut self, record: &ConsumerRecord) -> Result<bool, String> {
+        // `latest` is set if only the newest record of each key is wanted.
         if self.latest.as_ref().is_some_and(|latest| !latest.contains(record)) {
             return Ok(false);
         }
@@ -519,6 +528,7 @@ impl Matcher {
             return Ok(false);
         }
 
+        // The key (`true`) and the value (`false`) are decoded only if a condition needs them.
         let key = if uses_key || self.key.is_some() { self.decoder.text(record, true)? } else { None };
         if let Some(wanted) = &self.key {
             // A string in a registry format is shown in quotes.

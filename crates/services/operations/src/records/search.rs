@@ -87,6 +87,7 @@ impl Search {
         }
 
         if reader.open.is_empty() {
+            // The braces copy `unread`, so the window is not removed from it here.
             let windows = self.partitions.values_mut().filter(|partition| partition.needs_reading());
             let windows: Vec<_> = windows
                 .map(|partition| *partition.window.insert({ partition.unread }.take(size, newest)))
@@ -101,6 +102,9 @@ impl Search {
         let partitions = &mut self.partitions;
         let take = |record: ConsumerRecord| {
             let partition = partitions.get_mut(&record.partition.0);
+
+            // From the oldest end, a partition that has enough matches ignores further records. From the newest end,
+            // later matches push out earlier ones.
             if let Some(partition) =
                 partition.filter(|partition| newest || partition.matches.len() < remaining_matches)
             {

@@ -97,6 +97,8 @@ fn with_string_literals(input: &str, values: &Values) -> String {
     }
 
     let tokens = tokens(input).unwrap_or_default();
+
+    // `=>` marks a lambda, whose variables are bare words that must not become strings.
     let has_variables = tokens.iter().any(|placed| is_one_of(placed, &["=>"]));
     let no_names = BTreeSet::new();
     let names = if let Values::Objects(names) = values { names } else { &no_names };

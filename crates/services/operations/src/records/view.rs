@@ -105,6 +105,8 @@ impl Decoder {
             })
         };
         let size: usize = record.key.iter().chain(&record.value).map(Bytes::len).sum();
+
+        // The number of headers is limited too, to one for every 64 bytes of `length`.
         let headers = record.headers.iter().take(length / 64).map(|header| HeaderView {
             key: cut(&String::from_utf8_lossy(&header.key)),
             value: header_value(&header).map(|(_, text)| cut(&text)),

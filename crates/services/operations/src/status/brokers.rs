@@ -58,8 +58,12 @@ fn replacement(status: &Status) -> Option<String> {
     brokers.iter().find(|broker| !is_stuck(broker)).map(|broker| broker.address())
 }
 
+/// Fills in the metadata and the brokers' findings through one admin client. After an error, `status` keeps what was
+/// gathered before it.
 async fn gather_through(admin: &Admin, status: &mut Status) -> Result<()> {
     let cluster = &mut status.cluster;
+
+    // The `true` includes internal topics. A topic that cannot be described is left out.
     let names = admin.list_topics(true).await?;
     cluster.topics = admin.describe_topics(&names).await?.into_iter().flatten().collect();
     cluster.brokers = admin.describe_cluster().await?.brokers;
@@ -67,6 +71,8 @@ async fn gather_through(admin: &Admin, status: &mut Status) -> Result<()> {
     cluster.alive = Some(ids.clone());
 
     let requests = Vec::from_iter(ids.iter().map(|id| timeout(RESPONSE_TIMEOUT, ask(admin, *id))));
+
+    // If the quorum does not respond in time, it stays `None`, which `judge_cluster` reports.
     let of_quorum = async {
         let quorum = timeout(RESPONSE_TIMEOUT, admin.describe_quorum()).await.ok().transpose();
         quorum.map(|quorum| cluster.quorum = quorum)
@@ -112,6 +118,8 @@ async fn stuck_disks(admin: &Admin) -> Vec<Finding> {
     findings.filter(|finding| finding.code == Code::DiskStuck).collect()
 }
 
+/// Returns one broker's findings, notices and replica sizes. Ottla's brokers report the findings and notices as the
+/// values of special configs, one on each line.
 async fn ask(admin: &Admin, id: NodeId) -> Result<Response> {
     let keys =
         [reports::findings::BROKER_CONFIG, health_keys::BROKER, health_keys::CLUSTER, health_keys::NOTICES];

@@ -64,6 +64,8 @@ fn idle_groups(mut by_lag: Vec<(String, Backlog)>) -> Finding {
     Finding::new(subject, Code::GroupsIdle, sentences.join(" "))
 }
 
+/// Finds the groups that have never committed, whose offsets are outside the log, or that have stalled. The groups of
+/// Ottla's own services are left out.
 pub(super) async fn check(session: &Session) -> Result<GroupWarnings> {
     let admin = session.admin().await?;
     let mut all = groups::with_assignments(admin).await?;
@@ -82,6 +84,9 @@ pub(super) async fn check(session: &Session) -> Result<GroupWarnings> {
             let cause = format!("It has never committed. Its lag is at most {}.", backlog.uncommitted);
             warnings.add(group, backlog, finding(group, Code::NotChecked, cause));
         }
+
+        // Only the warnings about deleted records and about commits beyond the end are wanted here, so the other
+        // figures are zeroed.
         for cause in
             (Backlog { deleted: backlog.deleted, ahead: backlog.ahead, ..Backlog::default() }).warnings()
         {
@@ -143,6 +148,8 @@ fn old_positions(
     offsets
 }
 
+/// Reads the group's next records at `offsets`, and returns a finding if the oldest has waited for `STALLED_MS`, or if
+/// they cannot be read. Returns `None` if they are younger, have no timestamps, or only markers follow.
 async fn stalled(
     session: &Session,
     group: &Group,

@@ -38,8 +38,12 @@ pub(super) struct Placement<'a> {
 }
 
 impl<'a> Placement<'a> {
+    /// Computes the load of each replica and of each broker in the present layout.
     pub(super) fn new(layout: &'a mut Layout) -> Self {
         let active = layout.active();
+
+        // A load has three dimensions: bytes, write traffic and the number of replicas. Each is scaled by the total of
+        // an average active broker.
         let raw = |partition: &Partition| [partition.bytes as f64, partition.traffic as f64, 1.0];
         let scale: Load = std::array::from_fn(|dimension| {
             let total =

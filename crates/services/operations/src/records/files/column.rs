@@ -146,6 +146,8 @@ impl Column<'_> {
             return Err(Error::invalid(format!("{other} does not fit the --column-type of '{name}'")));
         }
 
+        // `doubtful` is a cell that may be meant otherwise than it will be read, and `meaning` says how it will be
+        // read.
         let (doubtful, meaning) = match kind {
             ColumnType::Date => (self.find(|cell| self.is_number(cell)), "days since 1970"),
             ColumnType::Timestamp(places) => (

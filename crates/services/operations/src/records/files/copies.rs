@@ -17,6 +17,8 @@ use crate::{Error, Result};
 /// Adds the place of the record with this index to an error.
 pub(super) type Locate<'a> = &'a dyn Fn(usize, Error) -> Error;
 
+/// Returns the records of an export, admitted to the destination. Unless this is a dry run, the export's schemas are
+/// registered. `at` adds the place of a line to an error.
 pub(super) fn of_export(
     destination: &mut Destination<'_>,
     lines: &[Item],
@@ -35,6 +37,8 @@ pub(super) fn of_export(
         if !destination.options.raw {
             importer.add(&line, &record).map_err(|error| at(index, error))?;
         }
+
+        // A line may state how many partitions the source topic had.
         count = count
             .max(line["partitions"].as_u64().and_then(|count| u16::try_from(count).ok()).map(usize::from));
         records.push(record);
@@ -89,6 +93,7 @@ pub(super) fn admit_printed(
     let times = merge_times(&records);
 
     let mut admit = |mut record: Record| {
+        // Printed records keep their timestamps only if the user has made a choice about timestamps.
         record.timestamp = record.timestamp.filter(|_| destination.options.timestamps.is_some());
         // A key may have been edited, so its partition counts only if the topic has or would have put it there.
         if let Some((key, index)) = record.key.as_ref().zip(record.partition) {
@@ -176,6 +181,9 @@ pub(super) fn parse_envelope(destination: &mut Destination<'_>, line: &[u8]) -> 
             raw(part_name(is_key)).ok_or_else(invalid)?,
             about("format").as_str().unwrap_or("auto").parse()?,
         );
+
+        // The field `key_text` or `value_text` has the exact text. It is used unless the embedded JSON has been edited
+        // since.
         let text = match about("text") {
             Json::String(exact) if envelope::on_one_line(&exact) == json => exact,
             _ if json == "null" => continue,
@@ -185,6 +193,8 @@ pub(super) fn parse_envelope(destination: &mut Destination<'_>, line: &[u8]) -> 
         let id = about("schema_id").as_i64().and_then(|id| id.try_into().ok());
         let printed = Printed { format, schema_id: id, type_name: about("type").as_str().map(str::to_owned) };
         let mut encoded = destination.encode(is_key, text.as_bytes(), printed)?;
+
+        // Bytes in hexadecimal or Base64 are not encoded again, so they keep the header with their schema id.
         if matches!(format, Format::Hex | Format::Base64) {
             encoded.header = record.last_header(header_name(is_key));
         }

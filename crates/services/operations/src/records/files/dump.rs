@@ -27,6 +27,7 @@ pub(super) fn is_line(text: &str) -> bool {
         })
 }
 
+/// Parses one line into a record for the destination.
 pub(super) fn parse(destination: &mut Destination<'_>, line: &[u8]) -> Result<Record> {
     let invalid = || Error::invalid("it is not a record with a key, a value and headers");
     // kcat puts binary data into strings unescaped. Latin-1 carries each byte through the parser.
@@ -65,6 +66,9 @@ pub(super) fn parse(destination: &mut Destination<'_>, line: &[u8]) -> Result<Re
         let bytes = bytes_of(string.as_deref().unwrap_or(json));
         let is_decoded =
             string.is_none() || raw(if is_key { "key_schema_id" } else { "value_schema_id" }).is_some();
+
+        // A string is taken as the record's bytes only if the record was consumed, the tool has not decoded it, and
+        // the user has chosen no encoding.
         if is_decoded || !is_consumed || !destination.options.choices[usize::from(!is_key)].is_open() {
             destination.encode(is_key, &bytes, Default::default())?.put(&mut record, is_key);
         } else if is_key {

@@ -30,7 +30,8 @@ impl IndentedJson {
             && serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof())
     }
 
-    /// Returns the values that these lines complete. An array gives its items.
+    /// Returns the values that these lines complete. An array gives its items. `is_last` says that the input ends with
+    /// these lines.
     pub(super) fn push(&mut self, lines: Vec<Item>, is_last: bool) -> Vec<Item> {
         if self.invalid_from.is_some() {
             return lines;
@@ -38,6 +39,9 @@ impl IndentedJson {
         let may_end = is_last || lines.last().is_some_and(|(_, line)| line == b"}" || line == b"]");
         self.pending_bytes += lines.iter().map(|(_, line)| line.len() + 1).sum::<usize>();
         self.pending.extend(lines);
+
+        // A large unfinished value is parsed again only once it has doubled or seems to end, which keeps the cost
+        // linear.
         if !may_end && (REPARSED_BYTES_MAX..2 * self.parsed_bytes).contains(&self.pending_bytes) {
             return Vec::new();
         }

@@ -35,7 +35,7 @@ impl Stream {
         Self { key_field, ..Self::default() }
     }
 
-    /// Returns the records that these lines complete.
+    /// Returns the records that these lines complete. `is_last` says that the input ends with these lines.
     ///
     /// # Errors
     /// The first line that cannot be written, with its number.
@@ -49,6 +49,8 @@ impl Stream {
         if self.import.is_none()
             && let Some((_, first)) = items.first()
         {
+            // If the user has chosen an encoding for values (`choices[1]`), each item is only a value, and never a
+            // whole record.
             let form = if destination.options.choices[1].is_open() {
                 Form::of(first, self.key_field.is_some(), destination)
             } else {

@@ -9,6 +9,7 @@ use super::column::{Column, DecimalMark, number};
 use super::{Contents, Options, header};
 use crate::{Error, Result};
 
+/// Turns CSV into JSON objects. `chosen` is the separator that the user has named, which wins over the file's own.
 pub(super) fn csv(text: &str, chosen: Option<u8>, options: &Options) -> Result<Contents> {
     // Excel names the separator in a first line.
     let (named, text, lines_before) = match text.strip_prefix("sep=").map(str::as_bytes) {
@@ -66,6 +67,7 @@ pub(super) fn csv(text: &str, chosen: Option<u8>, options: &Options) -> Result<C
     );
     trimmed.sort_by_key(|(line, _)| *line);
 
+    // Only a file with semicolons as separators may have decimal commas.
     let mut contents = objects(trimmed, "line", separator == b';', options)?;
     contents.notes.extend(doubt);
     Ok(contents)
@@ -79,6 +81,8 @@ fn line_of(text: &str, at: &csv::Position) -> usize {
 
 /// Turns the rows below the header into JSON objects. A column without a given type is numeric or boolean if all its
 /// cells are. An empty cell is null.
+///
+/// `unit` is the word for a row in messages, and `decimal_comma` says whether numbers may have a decimal comma.
 pub(super) fn objects(
     rows: Vec<Row>,
     unit: &'static str,
