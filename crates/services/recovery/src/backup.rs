@@ -111,11 +111,16 @@ impl Backup {
         let last = self.last.lock().take();
         let time = api.now_ms();
         let (cluster_id, brokers) = api.brokers().await?;
+
+        // Only the running broker with the lowest id makes backups.
         if brokers.first() != Some(&self.broker) {
             return Ok(Vec::new());
         }
 
         let topics = api.topics().await?;
+
+        // The incarnation is the id of the tiered storage metadata topic. It tells this cluster from an earlier one
+        // with the same cluster id. Without that topic, nothing is saved.
         let Some(incarnation) = incarnation(&topics) else { return Ok(Vec::new()) };
         let folder = Folder::of(&self.prefix, incarnation);
         let own = takeover::identity(cluster_id.clone(), &topics);
@@ -131,6 +136,8 @@ impl Backup {
             topics: saved_topics(api, topics).await?,
             ..Cluster::default()
         };
+
+        // A restore sets the config `RESTORE` on a tiered topic, which is then closed: it takes no records.
         if let Some((name, _)) = cluster.topics.iter().find(|(_, topic)| topic.configs.contains_key(RESTORE))
         {
             return Ok(vec![format!(
@@ -138,6 +145,7 @@ impl Backup {
             )]);
         }
 
+        // An excluded topic is treated as not compacted, so its records are not saved.
         for (name, topic) in &mut cluster.topics {
             let matches = |entry: &String| {
                 entry.strip_suffix('*').map_or(entry == name, |prefix| name.starts_with(prefix))
@@ -167,6 +175,7 @@ impl Backup {
 
         self.check_owner(&own).await?;
         if let Some(last) = last {
+            // If nothing has changed, `renew` writes the last backup again with the new time, and returns true.
             if left_out.is_empty() && self.renew(&folder, last, &cluster).await? {
                 return Ok(left_out);
             }
@@ -206,6 +215,8 @@ impl Backup {
         let objects = self.store.list(&folder.0).await?;
         let stored = objects.iter().map(|object| (object.key.as_str(), object.size)).collect();
 
+        // `lost` collects the topics of which `previous` has records that the cluster has lost. Those records are set
+        // aside in a backup of their own. `retain_own` leaves out mirrored topics, whose source has the records.
         let mut lost = self.vanished_topics(cluster, previous).await?;
         let mut left_out =
             self.save_compacted(api, &folder, (&mut *cluster, previous), &stored, &mut lost).await?;
@@ -297,6 +308,9 @@ impl Backup {
 
     /// Saves the records of the compacted topics, and returns what was left out. Adds the topics that have lost saved
     /// records to `lost`.
+    ///
+    /// `stored` has the size of each object in the backup's folder, by key. The saved records of a partition are a
+    /// series of files, called pieces.
     async fn save_compacted(
         &self,
         api: &dyn ClusterApi,
@@ -346,7 +360,7 @@ impl Backup {
                 if let Some(before) = before {
                     partition.keep_records_of(before);
                 }
-                // The next backup must compare the log again.
+                // The epoch -1 matches no real leader epoch, so the next backup compares the log again.
                 partition.leader_epoch = -1;
             }
         }
@@ -490,6 +504,8 @@ async fn save_offsets(
                 partition.end = partition.end.max(before.end);
             }
             let earlier = tiered_before.map_or(0, |before| before.uploaded);
+
+            // `LatestTiered` gives the last uploaded offset, and `uploaded` is the offset after it.
             partition.uploaded = last_uploaded.get(&key).map_or(earlier, |last| last + 1);
         }
     }

@@ -202,6 +202,7 @@ impl ClusterApi for Connected<'_> {
         max_bytes: usize,
     ) -> Reply<'_, (Vec<ConsumerRecord>, i64)> {
         Box::pin(async move {
+            // The `true` reads only committed records, so the end offset below is the last stable offset.
             let mut reader = Reader::new(self.session, &partition.topic, true).await?;
             let index = partition.partition.0;
             reader.consumer.limit_decompression(BATCH_BYTES_MAX);
@@ -232,6 +233,7 @@ impl ClusterApi for Connected<'_> {
                 }
             }
 
+            // The next read continues where the span is still open, or else at its end.
             Ok((records, reader.open.get(&index).map_or(end, |span| span.from)))
         })
     }

@@ -54,6 +54,9 @@ impl Place<'_> {
             // Compaction removes a tombstone no sooner than `delete.retention.ms` after it was written. If a tombstone
             // is removed before it is saved, its key stays alive in the older pieces.
             let has_every_tombstone = |since: i64| cluster.now_ms() - since < tombstone_retention_ms;
+
+            // `base` are the pieces (files) of the last complete copy, and `later` those added since. Once the later
+            // ones have outgrown the base, everything is copied anew.
             let (base, later) = partition.pieces.split_at(partition.base.min(partition.pieces.len()));
             let size = |pieces: &[Piece]| pieces.iter().map(|piece| piece.size).sum::<usize>();
             let is_incremental = !partition.pieces.is_empty()

@@ -158,6 +158,8 @@ impl SegmentReader<'_> {
                         extent.rebuilt.push(rebuilt);
                         continue;
                     }
+
+                    // The segment is not needed or cannot be rebuilt, so it stays listed as damaged.
                     Ok(None) => {}
                     Err(failure @ StoreError::Failed(_)) => return Err(failure),
                     Err(reason) => damaged.reason = reason,
@@ -216,14 +218,16 @@ impl SegmentReader<'_> {
             Ok(()) => Ok(Ok(Arc::new(segment))),
             Err(failure @ StoreError::Failed(_)) => Err(failure),
             Err(reason) => {
+                // `key` is the manifest's. A segment without a manifest may be an upload that never finished.
                 let was_complete = reason != StoreError::NotFound(key);
                 Ok(Err(Box::new(Damaged { segment, was_complete, reason })))
             }
         }
     }
 
-    /// Makes the indexes and the manifest from the `.log` object. Returns `None` if the segment is not needed, or if the
-    /// records before it are lost, on which its transactions depend.
+    /// Makes the indexes and the manifest from the `.log` object, which has `size` bytes. Returns `None` if the
+    /// segment is not needed, or if the records before it are lost, on which its transactions depend. `remote` has the
+    /// intact segments and those rebuilt so far.
     async fn rebuild(
         self,
         damaged: &RemoteSegment,
@@ -240,7 +244,8 @@ impl SegmentReader<'_> {
         let previous =
             earlier().filter(|other| other.end >= start).max_by_key(|other| (other.last_epoch(), other.end));
         let lacks_previous = previous.is_none() && earlier().next().is_some();
-        // A manifest that gives another size shows that the object is truncated.
+        // A manifest that gives another size shows that the object is truncated. The size is 0 if the manifest is
+        // unreadable.
         if remote.after(start).any(is_replaced) || lacks_previous || ![0, size].contains(&damaged.size) {
             return Ok(None);
         }

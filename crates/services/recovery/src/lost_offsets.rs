@@ -81,6 +81,9 @@ impl LostOffsets {
         }
 
         let deadline = Instant::now() + PATIENCE;
+
+        // `late` is the first range that was still lost at the deadline. From then on nothing is awaited, but all
+        // requests are still deleted.
         let mut late = None;
         for lost in all {
             let overlaps = |other: &Self| {

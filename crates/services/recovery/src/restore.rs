@@ -145,7 +145,8 @@ impl Restore {
             self.restore_broker_configs(session.admin().await?, &journal, &mut outcome).await;
         }
 
-        // Closed tiered topics and the config topics of Connect are only collected here, and finished below.
+        // Closed tiered topics, which take no records until they are opened, and the config topics of Connect are only
+        // collected here, and finished below.
         let (mut closed, mut connect_topics) = (Vec::new(), Vec::new());
         for topic in self.create_topics(cluster, &mut outcome).await? {
             let (name, saved) = (topic.name.to_string(), &self.saved.topics[&*topic.name]);
@@ -227,6 +228,8 @@ impl Restore {
     ) -> Result<JournalWriter<'a>> {
         let prefix = &self.settings.key_prefix;
         let takeover = Takeover::read(cluster, &*self.store, prefix).await?;
+
+        // A cluster is fenced if it once owned the store, and another has claimed it since.
         if takeover.is_fenced {
             return Err(Error::invalid(
                 "Nothing was changed: another cluster has taken the store from this one. Restore into an empty cluster, or \
@@ -290,6 +293,7 @@ impl Restore {
         cluster: &dyn ClusterApi,
         outcome: &mut Outcome,
     ) -> Result<Vec<TopicDescription>> {
+        // `brokers` is the number of running brokers.
         let (present, brokers) = (cluster.topics().await?, cluster.brokers().await?.1.len());
         let producer_id = ProducerId::unused_at(WallTime(cluster.now_ms()));
 
@@ -318,6 +322,8 @@ impl Restore {
                 if topic.is_tiered {
                     let id = id_of(name, topic)?;
                     self.prepare_segments(name, id, cluster.now_ms()).await?;
+
+                    // The config `RESTORE` gives the topic its former id, and keeps it closed to new records.
                     let restore = tiered_storage::Restore::new(id, self.leader_epoch(name), producer_id);
                     new = new.config("remote.storage.enable", "true").config(RESTORE, restore.to_string());
                 }

@@ -80,6 +80,8 @@ impl ObjectStorage {
         Self::open_with(settings, runtime, Integrity::CheckedByReader)
     }
 
+    /// Builds the client for the configured backend. `integrity` says whether the store or the reader finds an object
+    /// that was damaged on its way. Only S3 uses it.
     fn open_with(
         settings: &RemoteSettings,
         runtime: Handle,
@@ -107,6 +109,7 @@ impl ObjectStorage {
         let store = opened
             .map_err(|why| ConfigError::Rule(format!("The store of tiered storage cannot be used: {why}")))?;
 
+        // A directory's inode is remembered, so that `check_root` can notice if another directory takes its place.
         let root = match &settings.backend {
             Backend::Directory(root) => {
                 std::fs::metadata(root).ok().map(|found| (root.as_str().into(), found.ino()))
@@ -169,7 +172,8 @@ impl ObjectStorage {
         Box::pin(async move { task?.await.map_err(|error| StoreError::Failed(error.to_string()))? })
     }
 
-    /// Runs one step of a request within the timeout, and turns its error into a [`StoreError`].
+    /// Runs one step of a request within the timeout, and turns its error into a [`StoreError`]. `verb` names the
+    /// request in messages, and also decides the checks: only a read or a delete can result in `NotFound`.
     async fn timed<T>(
         &self,
         verb: &str,

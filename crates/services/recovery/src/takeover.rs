@@ -72,7 +72,8 @@ impl<'a> Takeover<'a> {
         Ok(Self { cluster, store, prefix, generation, is_owner, is_fenced })
     }
 
-    /// Waits until the other clusters have missed their next heartbeat, and fails if one has not.
+    /// Waits until the other clusters have missed their next heartbeat, and fails if one has not. `backups` are their
+    /// backups, whose times count as heartbeats too.
     pub(super) async fn check_others_stopped(
         &self,
         backups: &[OtherBackup],
@@ -88,6 +89,9 @@ impl<'a> Takeover<'a> {
         let is_recent = |beat: &Heartbeat| {
             self.cluster.now_ms().saturating_sub(beat.time.0) < silence_ms(beat).saturating_add(CLOCK_SKEW_MS)
         };
+
+        // `silence_ms` is how long a running cluster may write nothing. Without a recent sign of life, there is
+        // nothing to wait for.
         let Some(wait_ms) = signs.filter(is_recent).map(|beat| silence_ms(&beat)).max() else {
             return Ok(());
         };
@@ -180,12 +184,15 @@ pub async fn claim_on(
                     if saved.interval_ms > 0 { saved.interval_ms } else { DEFAULT_BACKUP_INTERVAL_MS };
                 backups.push((*id, Heartbeat::new(WallTime(saved.time), interval_ms)));
             }
+
+            // A backup that is missing or unreadable is no sign of life.
             Err(StoreError::NotFound(_) | StoreError::Unusable { .. }) => {}
             Err(error) => return Err(error.into()),
         }
     }
     takeover.check_others_stopped(&backups, progress).await?;
 
+    // A stored segment with a higher leader epoch than this cluster's partition was written by another cluster.
     for (partition, segments) in inventory.topics.values().flat_map(|topic| &topic.partitions) {
         let own = topics.iter().find(|topic| topic.id == partition.topic_id);
         let Some(own) = own.and_then(|topic| topic.partitions.get(partition.index.0 as usize)) else {

@@ -52,6 +52,8 @@ pub(super) async fn save_groups(admin: &Admin, cluster: &mut Cluster, previous: 
         cluster.not_saved.push(format!("The offsets of {count} groups had metadata, which is not restored."));
     }
 
+    // Both kinds of groups get one form: the id, whether it is a share group, and the offsets, each with the lag that
+    // only a share group has.
     let consumers = consumers.into_iter();
     let consumers = consumers.map(|(id, rows)| {
         let rows = rows.map(|rows| {
@@ -78,6 +80,8 @@ pub(super) async fn save_groups(admin: &Admin, cluster: &mut Cluster, previous: 
             Err(error) if error.kind != ErrorKind::NotFound => {
                 return Err(error.at(format_args!("group {id}")));
             }
+
+            // A group that has no offsets, or that its coordinator does not know, is not saved.
             _ => {}
         }
     }
@@ -98,6 +102,8 @@ pub(super) async fn save_groups(admin: &Admin, cluster: &mut Cluster, previous: 
 /// back.
 pub(super) async fn save_rules(session: &Session, cluster: &mut Cluster) -> Result<()> {
     let admin = session.admin().await?;
+
+    // The empty name means the defaults of all brokers, and the `false` leaves out synonyms.
     cluster.broker_configs = overrides(
         &admin.describe_config(ResourceType::Broker, "", false).await?,
         ConfigSource::DynamicDefaultBroker,
@@ -144,6 +150,7 @@ pub(super) async fn save_rules(session: &Session, cluster: &mut Cluster) -> Resu
     }));
     cluster.quotas = access::quota_rows(quotas);
 
+    // A cluster without an authorizer has no ACLs.
     cluster.acls = match admin.describe_acls(AclFilter::any()).await {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Vec::new(),
         acls => acls?.into_iter().map(access::acl_row).collect(),

@@ -41,6 +41,9 @@ impl Restore {
 
         let mut plan = Self::empty(Scope::DeletedTopic, Arc::new(RetryingStore(Arc::new(store))), settings);
         let mut backup = Cluster::default();
+
+        // The incarnation identifies this cluster's own backup. If that is missing or unreadable, the plan uses only
+        // the segments in the store.
         if let Some(incarnation) = incarnation(&topics) {
             let folder = Folder::of(&settings.key_prefix, incarnation);
             match folder.read(&*plan.store).await {
@@ -80,7 +83,8 @@ impl Restore {
     }
 }
 
-/// Returns the former topics of this name that have records in the store.
+/// Returns the former topics of this name that have records in the store. `closed_id` is the id of the topic that an
+/// interrupted restore has left in the cluster.
 fn candidates(
     name: &str,
     backup: &Cluster,
@@ -93,6 +97,7 @@ fn candidates(
         saved.push(backup.extract(name, backup.time));
     }
 
+    // A compacted topic has its records in the backup's files (pieces), and a tiered one in segments.
     let mut found: Vec<_> = saved.iter().filter(|deleted| deleted.topic.has_pieces()).cloned().collect();
     for (folder, stored) in inventory.topics.iter().filter(|(folder, _)| *folder.name == *name) {
         let id = folder.id.0.to_string();
@@ -107,6 +112,9 @@ fn candidates(
                     groups: BTreeMap::new(),
                 })
             }
+
+            // A saved compacted topic was handled above. Segments that are in no backup and whose deletion is not
+            // recorded are no candidate.
             _ => {}
         }
     }

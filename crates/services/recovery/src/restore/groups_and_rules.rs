@@ -46,6 +46,8 @@ impl Restore {
         }
     }
 
+    /// Restores the configs and the offsets of the saved groups. Failures are noted in `outcome`, and the other groups
+    /// are still restored.
     pub(super) async fn restore_groups(
         &self,
         admin: &Admin,
@@ -163,6 +165,9 @@ async fn commit(
     let translated = group.offsets.iter().filter_map(|(topic, index, offset)| {
         let offset = match partitions.get(&(topic.clone(), *index as usize))? {
             Offsets::Same(offsets) => (*offset).clamp(offsets.start, offsets.end),
+
+            // `former` has the old offset of each restored record, so the new offset is the number of records below
+            // the old one.
             Offsets::Renumbered(former) => former.partition_point(|former| former < offset) as i64,
         };
         Some((TopicPartition::new(topic.as_str(), *index), Offset(offset)))

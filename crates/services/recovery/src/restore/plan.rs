@@ -115,6 +115,8 @@ impl Restore {
         from: Option<TopicId>,
         backup_interval_ms: i64,
     ) -> Result<Self> {
+        // `present` are the cluster's topics, and `closed` the ids of those that an unfinished restore has left closed
+        // to new records. `own` identifies this cluster's own backup.
         let Destination { present, brokers, journal, closed } = Destination::read(cluster).await?;
         let prefix = &settings.key_prefix;
         let own = incarnation(&present);
@@ -163,6 +165,8 @@ impl Restore {
             ..Self::empty(Scope::Cluster, store, settings)
         };
 
+        // These saved topics were deleted after the backup. The restore brings them back, and removes the records of
+        // their deletion.
         let is_saved = |folder: &&TopicFolder| plan.saved_topic(folder).is_some_and(|topic| topic.is_tiered);
         plan.undeleted = inventory.deleted.iter().filter(is_saved).cloned().collect();
 
@@ -185,6 +189,8 @@ impl Restore {
         plan.report_topics_closed_by_other_restores(&present, &closed);
 
         plan.leave_out_sql_state();
+
+        // The argument says that there should be a backup, but there is none.
         plan.check_backup_is_current(inventory.backups.is_empty() && backup_interval_ms > 0).await?;
         let highest_factor = plan.saved.topics.values().map(|topic| topic.replication_factor).max();
         if let Some(factor) = highest_factor.filter(|factor| *factor > brokers) {
@@ -277,6 +283,9 @@ impl Restore {
                 ));
                 return false;
             }
+
+            // The cluster has this topic itself, and the backup has another of the same name, which the folder must
+            // not replace.
             None if own.is_some() && self.saved.topics.contains_key(&name) => return false,
             None if self.extents.contains_key(&name)
                 || (is_older && self.saved.topics.contains_key(&name)) =>

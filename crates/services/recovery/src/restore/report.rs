@@ -159,6 +159,10 @@ impl Restore {
             for index in 0..topic.partitions.len() {
                 let extent = self.extent(name, index);
                 let (source, layout, bytes) = self.stored_records(name, topic, index);
+
+                // `done` is `None` for a plan, and `Some(None)` for a partition that this run has not restored. The
+                // offsets that a tiered partition has after `layout.next` are the markers of the transactions that
+                // were aborted.
                 let done = outcome.map(|outcome| outcome.partitions.get(&(name.clone(), index)));
                 let aborted = match done {
                     Some(Some(Offsets::Same(now)))
@@ -170,6 +174,8 @@ impl Restore {
                     _ => None,
                 };
 
+                // A topic that an earlier run has restored, and that is not open now, was deleted since. Its missing
+                // offsets are no problem.
                 let is_deleted = self.is_done(&topic_step(name)) && !self.open.contains(name);
                 let missing = layout.missing.iter().filter(|_| !is_deleted);
                 problems.extend(missing.map(|missing| {
@@ -221,7 +227,8 @@ impl Restore {
             .map(Vec::as_slice)
             .concat();
         for (name, topic) in &self.saved.topics {
-            // Earlier releases merged later pieces from a log that had lost its tombstones.
+            // Earlier releases, whose backups have no interval, merged later pieces from a log that had lost its
+            // tombstones.
             if topic
                 .partitions
                 .iter()

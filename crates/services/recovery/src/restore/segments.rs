@@ -84,6 +84,9 @@ impl Restore {
         for index in 0..self.saved.topics[name].partitions.len() {
             let extent = self.extent(name, index);
             let next = Offset(self.layout(name, index).next);
+
+            // The gaps of an earlier restore that no record follows are deleted, because they would hide objects that
+            // were put back since.
             for gap in &extent.stale_gaps {
                 for kind in ObjectKind::ALL.into_iter().rev() {
                     self.store.delete(&gap.key(&self.settings.key_prefix, kind)).await?;
@@ -114,6 +117,8 @@ impl Restore {
             );
 
             let partition = RemotePartition::new(name.into(), id, PartitionIndex(index as i32));
+
+            // The gap's segment id is derived from the topic id, the partition and the time.
             let unique =
                 Uuid::from_u128(id.0.as_u128() ^ ((index as u128) << 64 | u128::from(now_ms.unsigned_abs())));
             let gap = Rebuilt::gap(

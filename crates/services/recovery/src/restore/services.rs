@@ -142,6 +142,8 @@ impl Restore {
         outcome: &mut Outcome,
     ) -> Result<()> {
         outcome.connectors.stopped.extend(connectors.configs.keys().cloned());
+
+        // There is nothing to write without a backup, or if an earlier run has finished this topic.
         let Some(place) = self.place(name, 0).filter(|_| !self.is_done(&topic_step(name))) else {
             return Ok(());
         };
@@ -149,6 +151,7 @@ impl Restore {
 
         let present = read_table(cluster, name).await?;
         for (connector, config) in connectors.configs {
+            // `own` is the configuration that this cluster has for the connector already.
             let (own, step) = (present.get(&config.key), connector_step(name, &connector));
             // An earlier run has restored this connector, and the operator may have resumed it since.
             if own.is_some() && self.is_done(&step) {

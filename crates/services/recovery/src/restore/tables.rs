@@ -13,6 +13,8 @@ use crate::journal::JournalWriter;
 use crate::{configs, value};
 
 impl Restore {
+    /// Writes the saved records of a topic, and notes in `outcome` how their offsets have changed. A partition that
+    /// fails becomes a problem in `outcome`, and the topic is then not recorded as finished.
     pub(super) async fn write_compacted(
         &self,
         cluster: &dyn ClusterApi,
@@ -23,6 +25,8 @@ impl Restore {
         let (Some(first), topic) = (self.place(name, 0), &self.saved.topics[name]) else { return Ok(()) };
         let place = |index| Place { index, ..first };
 
+        // The journal has two steps: `step` says that writing has begun, and the topic's own step that it is `done`.
+        // Both store the offsets at which the records begin.
         let step = format!("writing {name}");
         let done = self.journal.get(self.backup(), &topic_step(name));
         let mut starts = done.or(self.journal.get(self.backup(), &step)).unwrap_or_default().to_vec();
@@ -47,6 +51,7 @@ impl Restore {
         let target = done.is_none().then_some(cluster);
         let problems = outcome.problems.len();
         for ((index, partition), start) in topic.partitions.iter().enumerate().zip(&starts) {
+            // The records before `start` are not from the backup, and get the former offset -1.
             let (mut offsets, mut damage) = (vec![-1; *start as usize], Vec::new());
             let restored = match partition.lacks_records() {
                 true => Err(Error::invalid(NOT_SAVED)),
@@ -123,6 +128,8 @@ impl Restore {
             for limit in configs::reached_limits(&present, age_ms, oldest.map(|_| bytes)) {
                 outcome.differences.push(limit.describe(name));
                 changes.retain(|(other, _)| other != limit.name);
+
+                // A retention limit that would delete restored records is lifted: -1 means unlimited.
                 changes.push((limit.name.to_owned(), ConfigChange::Set("-1".to_owned())));
             }
         }

@@ -60,6 +60,8 @@ impl Restore {
             for (index, partition) in topic.partitions.iter().enumerate() {
                 let Some(place) = self.place(name, index) else { break };
                 let mut damage = Vec::from_iter(partition.lacks_records().then(|| NOT_SAVED.to_owned()));
+
+                // Without a target cluster, `restore` only reads and checks the saved records.
                 place.restore(partition, None, &mut damage, |_| {}).await?;
                 problems.extend(damage.iter().map(|damage| format!("{name}-{index}: {damage}")));
             }
