@@ -169,6 +169,7 @@ fn illegal_state(error: client::Error) -> Error {
     Error::new(ILLEGAL_STATE, format!("Illegal state: {error}"))
 }
 
+/// Creates a consumer instance in a group from the settings in the body, and responds with its name and URL.
 pub(crate) async fn create(
     Caller(user): Caller,
     BaseUrl(base): BaseUrl,
@@ -401,6 +402,8 @@ pub(crate) async fn records(
     {
         polled = instance.consumer.poll(Duration::from_millis(50)).await?;
     }
+
+    // After a read without an explicit timeout, or once there is an assignment, no later read waits for the join.
     instance.is_joining &= timeout.is_some() && instance.consumer.assignment().is_empty();
     if polled.is_empty() {
         polled = instance.consumer.poll(timeout.unwrap_or(instance.timeout).min(IDLE_MAX)).await?;

@@ -106,7 +106,8 @@ impl Format {
     }
 }
 
-/// Returns the schema with this id, or registers this text, or else returns the subject's latest schema.
+/// Returns the schema with this id, or registers this text, or else returns the subject's latest schema. If `kind` is
+/// given, the schema must be of that type. Without it, a text is taken as Avro.
 pub(crate) fn resolve(
     session: &Session,
     subject: &str,

@@ -65,6 +65,8 @@ pub(crate) async fn to_partition(
     produce(&user, &topic, Some(partition), &headers, body).await
 }
 
+/// Writes the records of a request, and responds with the outcome of each. `partition` is that of the request's path,
+/// and wins over those of the records.
 async fn produce(
     user: &User,
     topic: &str,
@@ -102,6 +104,8 @@ async fn produce(
     }
     check_topic(user, topic, highest_partition).await?;
 
+    // `is_used` says whether any record has this part, and `missing` is the error code if its schema is then not
+    // given.
     let schema =
         |part: &str, is_used: bool, id: Option<i32>, text: &Option<String>, missing: u32| match format {
             Format::Registered(kind) if id.is_some() || text.is_some() => {

@@ -133,6 +133,8 @@ async fn produce_stream(
                 sent.push(send.await);
             }
 
+            // Each complete object begins a new upload, so the limits of an upload apply to one object and not to the
+            // whole stream.
             if !sent.is_empty() {
                 (upload, is_empty) = (Upload::default(), false);
             }
@@ -155,6 +157,7 @@ async fn produce_stream(
     Ok(())
 }
 
+/// Produces the entries of a batch, and responds with the successes and the failures, each with its entry's id.
 pub(crate) async fn batch(
     Caller(user): Caller,
     Path((cluster, topic)): Path<(String, String)>,
@@ -162,6 +165,8 @@ pub(crate) async fn batch(
 ) -> Result<Response> {
     let body = RequestBody::read_json(body, REQUEST_MAX).await?;
     cluster_id(&user, Some(&cluster)).await?;
+
+    // The entries are first only counted, so that an oversized batch is refused before it is decoded.
     if parse::<Batch<IgnoredAny>>(&body).is_ok_and(|batch| batch.entries.len() > ENTRIES_MAX) {
         return Err(Error::new(413, format!("The batch has more than {ENTRIES_MAX} entries.")));
     }
@@ -255,6 +260,8 @@ async fn encode(user: &User, default_subject: String, data: Data) -> Result<(Opt
         Some(Format::Registered(kind)) => {
             Some(resolve(&user.session, &subject, Some(kind), id, data.schema.as_deref())?)
         }
+
+        // Without a type, the data has a schema of whatever type the registry has for it.
         None => Some(resolve(&user.session, &subject, None, id, data.schema.as_deref())?),
         Some(format) if id.is_some() || data.schema.is_some() => {
             return Err(invalid(format!("The type {} has no schema.", format.name())));
