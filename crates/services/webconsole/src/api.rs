@@ -58,6 +58,7 @@ pub(crate) fn read_only() -> Error {
     Error::new(ErrorKind::Denied, "This console is read-only.")
 }
 
+/// Authenticates a request, reads its parameters, and runs its operation.
 async fn respond(console: &Console, operation: &str, request: Request) -> Result<Response> {
     let (request, mut body) = request.into_parts();
     let options = &console.options;
@@ -116,12 +117,16 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
             console.logins.log_out(&request.headers);
             return Ok(reply(Json::Null));
         }
+
+        // The last argument says whether the user can log out, which a user with a bearer token cannot.
         ("session", Some(user)) => return Ok(reply(session(console, &user, bearer.is_none()))),
         (_, None) => return Ok(reply(json!({"needs_login": true}))),
         (_, Some(user)) => user,
     };
 
     let response = run_operation(console, &user, operation, &params, body).await;
+
+    // A streamed response is aborted once the user's login ends.
     Ok(abort_when(response?, console.logins.clone().ended(user)))
 }
 
@@ -144,8 +149,11 @@ async fn run_operation(
         "sql.run" => streamed_responses::sql(&user.session, params, options.read_only).await,
         _ => match read(user, operation, params).await? {
             Some(found) => Ok(reply(found)),
+
+            // `read` returns `None` for every operation that it does not know, so the rest are treated as changes.
             None if options.read_only => Err(read_only()),
             None => {
+                // Only an upload is aborted if the login ends meanwhile.
                 let uploader = (operation == "records.import").then_some(user);
                 let change = checked_change(&user.session, operation, params, body);
                 let result = while_logged_in(console, uploader, change).await.flatten();

@@ -62,6 +62,8 @@ struct Lags {
 }
 
 impl Lags {
+    /// Adds a sample to the series of each group, of each topic and of the total. `figure` chooses the number of a
+    /// backlog that counts as its lag.
     fn record(
         &mut self,
         time: i64,
@@ -176,6 +178,7 @@ impl History {
         }
     }
 
+    /// Records the present end offsets and lags. A sample is dropped if the clock has not advanced since the last.
     async fn sample(&self, session: &Session) -> Result<()> {
         let admin = session.admin().await?;
         let ((topics, groups), now) = (offset_snapshot::take(admin).await?, time::now_ms());
@@ -194,6 +197,7 @@ impl History {
                     break;
                 };
                 self.samples().record_ends(time, &topics, |name, topic| {
+                    // A partition without a record at or after that time had its present end offset already.
                     let at_time = |(index, partition): (&i32, &offset_snapshot::Partition)| {
                         Some(partition.end?.min(
                             *offsets.get(&TopicPartition::new(name.clone(), *index)).unwrap_or(&i64::MAX),

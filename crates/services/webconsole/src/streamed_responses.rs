@@ -33,6 +33,8 @@ pub(crate) async fn scan(session: &Session, params: &Params) -> Result<Response>
     query.follow = query.start == Start::End;
     query.limit =
         (!query.follow && !counts_only).then_some(params.number("limit")?.unwrap_or(50).min(PAGE_MAX));
+
+    // `records_max` is the most records in one update. If more arrive, the oldest are dropped.
     let records_max = if counts_only {
         0
     } else if query.follow {

@@ -50,6 +50,8 @@ pub(crate) async fn produce(session: &Session, params: &Params) -> Result<Json> 
 
     for (name, is_key) in [("key", true), ("value", false)] {
         let original = source.as_mut().and_then(|(scan, found)| scan.decoder().decode(&*found, is_key));
+
+        // A text replaces the key or value, a JSON null removes it, and an absent field keeps that of the source.
         match params.0.get(name).map(Json::as_str) {
             Some(Some(text)) if let Some(original) = &original => {
                 destination.set_edited(&mut record, is_key, text, original)?
@@ -62,6 +64,7 @@ pub(crate) async fn produce(session: &Session, params: &Params) -> Result<Json> 
     }
 
     if source.is_some_and(|(_, found)| *found.topic != *topic) {
+        // A record from another topic gets a note if its format differs from those of this topic.
         destination.check_outline(&record);
     }
     let record = destination.admit(record)?;
