@@ -126,6 +126,7 @@ fn has_meaning(row: &Json) -> bool {
         .is_none_or(|(operation, kind)| operation == Operation::All || kind.operations().contains(&operation))
 }
 
+/// Lists, creates or deletes ACLs.
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     match command {
         Command::List { principal } => {
@@ -143,11 +144,14 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             output.rows(rows, COLUMNS)
         }
         Command::Delete { acls, dry_run } => {
+            // The existing ACLs are looked up only if they will be shown, in a dry run or in the question.
             let rows = if output.is_confirmed() && !dry_run.dry_run {
                 json!(acls.rows())
             } else {
                 json!(access::existing_acls(session, &acls.rows()).await?)
             };
+
+            // `stops` prints the effect of a dry run and returns true. Otherwise it asks for confirmation.
             if dry_run.stops(output, &rows, &table(&rows, COLUMNS), "Delete these ACLs")? {
                 return Ok(());
             }

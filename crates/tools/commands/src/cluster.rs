@@ -116,6 +116,7 @@ pub fn run(arguments: &[String], run_tool: RunTool, companion: &Companion) -> u8
     end(outcome, USAGE, console)
 }
 
+/// Parses the command line. A flag's value follows an equals sign, or is the next argument.
 fn parse(arguments: &[String]) -> Result<Invocation> {
     let mut invocation =
         Invocation { dir: DIR.into(), port: 9092, action: Action::Run(None), is_secure: false };
@@ -227,6 +228,7 @@ async fn serve(
     console.line(format_args!("ottla cluster kill 2, start 2, status; Ctrl-C stops all nodes\n"));
     console.flush();
 
+    // The companion is the services that run beside the cluster. The nodes tell their clients where those are.
     let companion = companion(&servers, &invocation.dir).or_else(failed)?;
     nodes.publish(companion.line_for_nodes());
 

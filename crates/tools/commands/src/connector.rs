@@ -127,6 +127,9 @@ async fn describe(session: &Session, name: &str) -> Result<connectors::Descripti
     Ok(description)
 }
 
+/// Creates a connector that captures the database at `url`. `settings` are `NAME=VALUE` pairs that win over the
+/// planned ones. With `replace`, an existing connector is changed, and keeps its settings apart from the address and
+/// the login.
 async fn capture(
     url: &str,
     name: Option<&str>,
@@ -214,6 +217,8 @@ fn description_text(connector: &connectors::Description) -> String {
     )
 }
 
+/// Runs a subcommand. `dry_run.stops` prints the effect of a dry run and returns true, and otherwise asks for
+/// confirmation.
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let control = async |name: &str, action, done: &str| {
         connectors::control(session, name, action).await?;
@@ -252,6 +257,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             output.done(json!({"name": name, "tables": tables}), &text)
         }
         Command::Validate { file } => {
+            // The second field of what `read` returns is the configuration.
             let mut settings = connectors::validate(session, &read(&file)?.1).await?;
             settings.retain(|setting| !setting["errors"][0].is_null());
             if settings.is_empty() {
@@ -262,6 +268,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
         Command::Preview { file } => {
             let records = connectors::preview(session, &read(&file)?.1).await?;
+
+            // The `false` makes `printable` escape line breaks too, so that each record is one line.
             crate::output::write(
                 records
                     .iter()

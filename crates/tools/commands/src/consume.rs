@@ -104,6 +104,7 @@ pub(crate) struct Command {
 }
 
 impl Command {
+    /// Builds the query for one topic from the flags, and refuses those that contradict each other.
     fn query(&self, topic: &str) -> Result<Query> {
         if self.from == Position::Newest {
             return Err(Error::invalid(
@@ -257,6 +258,7 @@ async fn scan(command: &Command, session: &Session, mut printer: ScanPrinter<'_>
             }
         }
 
+        // A trouble is a reason why a followed topic may deliver no records. It is printed when it changes.
         let Some((scan, trouble, warned_count)) = scans.front_mut() else { break };
         let records = if printer.remaining > 0 { scan.next().await? } else { None };
         let previous_trouble = std::mem::replace(trouble, scan.trouble());
@@ -276,12 +278,16 @@ async fn scan(command: &Command, session: &Session, mut printer: ScanPrinter<'_>
             Some(records) if command.is_page() => page.extend(records),
             Some(records) => {
                 printer.print(scan, &records)?;
+
+                // Followed topics take turns, so this scan goes to the back of the queue.
                 scans.rotate_left(usize::from(command.follows()));
             }
             None => {
                 printer.print(scan, &by_time(std::mem::take(&mut page)))?;
                 let progress = scan.progress();
                 progress.warnings.iter().for_each(output::warn);
+
+                // A record is skipped if the condition could not be evaluated for it.
                 if progress.skipped != 0 && progress.skipped == progress.scanned {
                     outcome = Err(Error::invalid("The condition could not be tested on any record."));
                 }

@@ -58,6 +58,8 @@ pub(crate) enum Command {
 const OFFSETS: &str = "topic partition offset";
 const PLAN: &str = "topic partition offset new_offset new_lag";
 
+/// Runs a subcommand. `dry_run.stops` prints the effect of a dry run and returns true, and otherwise asks for
+/// confirmation.
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     match command {
         Command::List { topic, all } => {
@@ -113,6 +115,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             output.done(deleted, &format!("Deleted the offsets of {name} in {}.", topic.join(", ")))
         }
         Command::Delete { name, dry_run } => {
+            // The group is described only if it will be shown, because that could need further permissions.
             if dry_run.needs_effect(output) {
                 let group = groups::describe(session, &name).await?;
                 let offsets = table(&group.offsets, "topic partition offset lag");

@@ -247,6 +247,7 @@ async fn on_cluster(
         command => command,
     };
 
+    // `restore --verify` reads only the store, and needs no broker.
     if !matches!(&command, Command::Restore(restore) if restore.verify) {
         profile::check_reachable(session.target()).await?;
     }

@@ -135,6 +135,7 @@ impl Scope {
     }
 }
 
+/// Runs a subcommand. Those that do not return early print a brief status, and fail if the mirror then has a problem.
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let admin = session.admin().await?;
     let status = match command {
@@ -144,6 +145,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             if update {
                 update_settings(&mirror, settings).await?
             } else {
+                // The `true` starts copying at once, and the `false` leaves the partitions out of the output.
                 let status = mirror.create(settings, true).await?;
                 return show(&status, false, output).map_err(after_change);
             }

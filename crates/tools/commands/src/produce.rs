@@ -141,6 +141,7 @@ fn names_input(value: &str) -> bool {
 }
 
 impl Command {
+    /// Turns the flags into the options for writing, and reads the `.proto` files that they name.
     fn options(&self) -> Result<WriteOptions> {
         let (mut options, flags) = (WriteOptions::default(), &self.encoding);
         let [keys, values] = &mut options.choices;
@@ -291,8 +292,11 @@ pub(crate) fn split_key<'a>(line: &'a str, separator: &str) -> Option<(&'a str, 
     Some((&line[..end], &line[end + separator.len()..]))
 }
 
+/// Writes the records of the arguments, of the files, or else of standard input.
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let topic = command.topic.as_str();
+
+    // A topic that holds the data of Kafka or of a service needs `--internal`.
     command.internal.check(session, topic).await?;
     if let Some(value) = &command.value
         && command.encoding.value_format == Format::Auto
@@ -334,6 +338,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         encoder = Encoder::new(&command, created);
     }
 
+    // The watch finds out why the topic cannot be written. The first sentence of that trouble is added to an error.
     let watch = TopicWatch::start(session, topic).await?;
     tokio::spawn(
         watch.clone().report_changes(|trouble| warn(trouble.unwrap_or("The topic can be written again."))),

@@ -189,6 +189,8 @@ impl SqlConnection {
     /// # Errors
     /// An invalid flag or profile, or another cluster whose SQL server is not named.
     pub fn server(self, given: Option<String>) -> Result<Option<String>> {
+        // `given` is a URL from the command line, and `self.0` has the connection flags. Without such flags, the URL
+        // is used as it is.
         if given.is_some() && self.0.is_empty() {
             return Ok(given);
         }
@@ -216,6 +218,7 @@ impl SqlConnection {
             )));
         };
 
+        // The configured login is put into the URL, unless that has one already.
         if let Some(login) = properties
             .get("basic.auth.user.info")
             .and_then(|info| info.split_once(':'))
@@ -337,6 +340,7 @@ pub(crate) async fn check_reachable(target: &Target) -> Result<()> {
     Ok(())
 }
 
+/// Lists, saves, chooses or deletes profiles.
 pub(crate) fn run(command: Command, connection: &Connection, output: &Output) -> Result<()> {
     let current_file = directory()?.join("current");
     match command {
@@ -364,6 +368,8 @@ pub(crate) fn run(command: Command, connection: &Connection, output: &Output) ->
             }
 
             let mut unknown = all.clone();
+
+            // `take` checks the settings and removes those that it knows.
             Target::take(&mut unknown)?;
             unknown.keys().for_each(|name| eprintln!("ottla: the setting {name} has no effect here"));
             save(&path, &properties::write(all.iter().map(|(name, value)| (name.as_str(), value.as_str()))))?;

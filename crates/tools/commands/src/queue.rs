@@ -20,6 +20,7 @@ pub(crate) enum Command {
     },
 }
 
+/// Redrives the dead letters of a share group, and fails if some cannot be redriven.
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let Command::Redrive { group, from, dry_run } = command;
     let topic = match from {

@@ -49,6 +49,8 @@ fn topic_id(text: &str) -> Result<TopicId, String> {
     text.parse().map(TopicId).map_err(|_| "expected 22 characters of base64".to_owned())
 }
 
+/// Restores a cluster or one topic, or does what `--skip-lost`, `--claim`, `--verify` or `--dry-run` asks instead. A
+/// complete restore that differs from the backup exits with `EXIT_DIFFERENT`.
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let (settings, backup_interval_ms) = settings(&command)?;
     settings.warnings.iter().for_each(|warning| eprintln!("warning: {}", printable(warning, false)));

@@ -96,9 +96,13 @@ async fn warn_if_unknown(session: &Session, subject: &str) {
     }
 }
 
+/// Runs a subcommand. `dry_run.stops` prints the effect of a dry run and returns true, and otherwise asks for
+/// confirmation.
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     match command {
         Command::List => output.rows(schemas::list(session).await?, "name type version id"),
+
+        // The `true` makes `printable` keep the schema's layout while it escapes other control characters.
         Command::Get { subject, version } => output
             .print(schemas::get(session, &subject, version).await?, |found| {
                 format!("{}\n", printable(found["schema"].as_str().unwrap_or_default().trim_end(), true))

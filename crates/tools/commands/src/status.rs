@@ -240,6 +240,7 @@ impl Facts {
         lines
     }
 
+    /// Returns the screen: the verdict, the findings, a row for each node, and the first under-replicated partitions.
     fn draw(&self) -> String {
         let lines = [self.verdict()].into_iter().chain(self.report());
         let mut text = String::from_iter(lines.map(|line| format!("{}\n", printable(&line, false))));

@@ -216,6 +216,7 @@ async fn replay(flags: ReplayFlags, session: &Session, output: &Output) -> Resul
     output.done(result, &message)
 }
 
+/// Creates the named topics. With `--like`, the counts and the own configs of that topic are the defaults.
 async fn create(mut flags: CreateFlags, session: &Session, output: &Output) -> Result<()> {
     let mut settings = BTreeMap::new();
     if let Some(model) = &flags.like {
@@ -360,6 +361,11 @@ fn warn_of_lag(name: &str, lag: Option<i64>, lag_at_most: Option<i64>) {
     }
 }
 
+/// Runs a subcommand.
+///
+/// `internal` refuses a change to a topic of Kafka or of a service, unless `--internal` is given. In a dry run,
+/// `shows` and `stops` print the effect and return true. Otherwise `stops` asks for confirmation, and `shows` does
+/// not.
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     match command {
         Command::List { all } => {
@@ -371,6 +377,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
         Command::Describe { name } => {
             let topic = topics::describe(session, &name).await?;
+
+            // The topic is described even if its configs cannot be read.
             let mut configs = topics::configs(session, &name).await.ok();
             if let Some(configs) = &mut configs {
                 configs.retain(|config| config.source == configs::Source::Topic);

@@ -74,6 +74,8 @@ pub(crate) struct Pace {
     sample: u16,
 }
 
+/// Prints the plan for a command's goal, and executes it unless only the plan is wanted. `--cancel` and `tiers` need
+/// no plan.
 pub(crate) async fn run(command: Command, session: &Session, output: &Output) -> Result<()> {
     let admin = session.admin().await?;
     let (goal, executes, pace) = match command {
@@ -129,6 +131,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     Ok(())
 }
 
+/// Executes a plan with a progress bar, or with periodic lines if the bar is hidden. `throttle` is in bytes per
+/// second.
 async fn execute(admin: &Admin, goal: &Goal, plan: Plan, throttle: u64) -> Result<()> {
     let (total, mut logged, mut waiting_for) = (plan.bytes(), Instant::now(), BTreeSet::new());
     let bar = terminal::progress::byte_bar(total);
@@ -165,6 +169,7 @@ fn broker_names(ids: &BTreeSet<NodeId>) -> String {
     format!("broker{} {list}", if ids.len() == 1 { "" } else { "s" })
 }
 
+/// Formats a plan: the brokers before and after, what was left out, and the largest moves.
 fn describe(plan: &PlanReport) -> String {
     let change =
         |before: String, after: String| if before == after { before } else { format!("{before} -> {after}") };

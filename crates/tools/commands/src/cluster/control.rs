@@ -86,6 +86,8 @@ pub(super) fn serve(
                     None => failed(format!("not understood: {}", line.trim_end())),
                 };
 
+                // A response that begins with `!` is an error. `Failure::Said` has no message, because that was
+                // printed already.
                 let text = match answer {
                     Ok(text) => format!("{text}\n"),
                     Err(Failure::Error(text) | Failure::Usage(text)) => format!("! {text}\n"),

@@ -145,6 +145,8 @@ impl Nodes {
         for id in 1..=count {
             let file = file(dir, id);
             if !file.exists() {
+                // Only a secured cluster has an admin file. Its nodes get certificates and security settings from the
+                // bundle.
                 let bundle = super::admin_file(dir).map(|_| bundle(dir, port, count)).transpose()?;
                 let security =
                     bundle.map(|bundle| bundle.node_settings(id, &["127.0.0.1", "localhost"])).transpose()?;
@@ -234,6 +236,8 @@ impl Nodes {
                 self.nodes[index].process = Some(process);
                 Ok(format!("Node {id} is shutting down."))
             }
+
+            // The remaining request is a kill.
             (_, Some(mut process)) => {
                 let killed = process.kill().and_then(|()| process.wait());
                 killed.map_err(|error| Failure::Error(format!("node {id} cannot be killed: {error}")))?;

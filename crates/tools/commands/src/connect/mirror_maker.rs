@@ -48,6 +48,8 @@ struct Flow {
     connectors: Vec<(&'static str, Properties)>,
 }
 
+/// Starts a worker with its connectors for each flow, and runs them until a signal arrives. `--clusters` limits the
+/// flows to those with these target clusters.
 pub(super) fn run(arguments: &[String], surroundings: Surroundings, console: &mut Console) -> Result<()> {
     let arguments: Vec<&str> =
         arguments.iter().map(String::as_str).filter(|word| *word != "-daemon").collect();
@@ -65,6 +67,8 @@ pub(super) fn run(arguments: &[String], surroundings: Surroundings, console: &mu
         let mut workers = Vec::new();
         for Flow { name, worker, connectors } in flows {
             let worker = distributed::start(&worker, surroundings.clone()).await?;
+
+            // A flow that is not enabled has only the heartbeat connector.
             let what = if connectors.len() > 1 { "Mirroring" } else { "Writing heartbeats for" };
             for (connector, config) in connectors {
                 let stored = worker.herder.put_config(connector, config).await;

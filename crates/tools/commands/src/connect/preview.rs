@@ -10,6 +10,7 @@ use terminal::configuration::block_on;
 use terminal::console::Console;
 use terminal::failure::{Failure, Result, usage};
 
+/// Parses the arguments, and prints the first records of the connector in the file.
 pub(super) fn run(arguments: &[String], plugins: &'static [Plugin], console: &mut Console) -> Result<()> {
     let mut options = PreviewOptions {
         records: 10,

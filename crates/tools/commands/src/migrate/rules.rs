@@ -48,6 +48,8 @@ struct Assessment {
     unseen: Findings,
 }
 
+/// Builds the report from the cluster's facts and the nodes' properties files. `review` checks a node's settings as
+/// its start would. `unseen` lists what could not be checked.
 pub(super) fn assess(cluster: &ClusterFacts, files: &[NodeFile], review: Review) -> Report {
     let mut assessment = Assessment {
         review,
@@ -103,6 +105,7 @@ fn release_of(level_name: &str) -> &str {
 }
 
 impl Assessment {
+    /// Checks the features, brokers, node files, quorum and topics of a cluster in KRaft mode.
     fn check_kraft_cluster(&mut self, cluster: &ClusterFacts, files: &[NodeFile]) {
         for (name, level) in &cluster.features {
             if let Err(error) = check_level(name, *level) {
@@ -136,6 +139,8 @@ impl Assessment {
         }
 
         cluster.topics.iter().for_each(|topic| self.check_topic(topic));
+
+        // Unless every broker is known to have no authorizer, ACLs may hide topics from this user.
         let has_no_acls = |configs: &BrokerConfigs| {
             configs.in_file.get("authorizer.class.name").is_none_or(String::is_empty)
         };
@@ -271,6 +276,7 @@ impl Assessment {
         }
     }
 
+    /// Checks whether a topic stays available while its brokers are replaced one by one, and checks its configs.
     fn check_topic(&mut self, topic: &TopicFacts) {
         let subject = || Some(Subject::Topic(topic.name.to_string()));
         let min_in_sync = topic.configs.as_ref().map_or(1, |configs| configs.min_in_sync);

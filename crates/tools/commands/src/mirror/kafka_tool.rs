@@ -79,6 +79,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Runs one action, and returns the text to print. `settings` are those of a new mirror.
 async fn act(
     admin: &client::Admin,
     action: &str,
@@ -89,6 +90,7 @@ async fn act(
     let mirror = Mirror::new(admin, name, TIMEOUT);
     let status = match action {
         "create" => {
+            // With `false`, the mirror copies no topics until `--start` names them.
             return mirror
                 .create(client_settings::without_unused(settings), false)
                 .await
@@ -110,6 +112,8 @@ async fn act(
         }
         "start" => mirror.start(topics.unwrap_or_default()).await?,
         "pause" => mirror.act(Action::Pause, topics, |_| {}).await?,
+
+        // The remaining actions are `resume` and `recover`, which do the same.
         _ => mirror.act(Action::Resume { truncate: false, accept_loss: false }, topics, |_| {}).await?,
     };
 

@@ -28,6 +28,7 @@ pub(super) const TOOL: Tool = Tool {
     run,
 };
 
+/// Prints whether a user is allowed an operation on a resource, and why. A denial makes the command fail.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let [user, operation, resource] = &arguments.words[..] else { return usage(TOOL.about) };
     let (kind, name) = resource.split_once(':').unwrap_or((resource, CLUSTER));
@@ -84,5 +85,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         subject.principal,
         subject.host
     ));
+
+    // `Failure::Said` sets the exit code without a further message.
     if is_allowed { Ok(()) } else { Err(Failure::Said) }
 }

@@ -31,6 +31,8 @@ pub(super) const TOOL: Tool = Tool {
     run,
 };
 
+/// Creates the missing files of the bundle, and prints how to start the nodes. Each `--node` lists the names of one
+/// node, and the first is its address.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let arguments = arguments.or("node", "localhost,127.0.0.1,::1");
     let nodes: Vec<Vec<&str>> =
@@ -50,6 +52,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             "Unexpected '{word}': --node takes host names or IP addresses, without a port."
         ));
     }
+
+    // A node also listens on the next two ports.
     let port @ 1..=65533 = arguments.parsed("port")?.unwrap_or(9092_u16) else {
         return usage("--port must be between 1 and 65533.");
     };
@@ -59,6 +63,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         Path::new(dir),
         &nodes.iter().map(|names| address(names[0], port)).collect::<Vec<_>>().join(","),
     )?;
+
+    // The first three nodes are the controllers. With fewer nodes, only the first is.
     let controllers = (1..)
         .zip(&nodes)
         .take(if nodes.len() < 3 { 1 } else { 3 })

@@ -49,6 +49,7 @@ fn parse_history(text: &str) -> std::result::Result<Duration, String> {
     history.ok_or_else(|| "it must be a time such as 30m, 12h or 7d".to_owned())
 }
 
+/// Creates or replaces the sink of a topic, waits for it to start, and prints what it will do.
 pub(super) async fn run(flags: Flags, session: &Session, output: &Output) -> Result<()> {
     let topic = &flags.name;
     let mut sink = IcebergSink::plan(session, topic, &flags.catalog, flags.table.as_deref()).await?;
@@ -69,6 +70,8 @@ pub(super) async fn run(flags: Flags, session: &Session, output: &Output) -> Res
 
     let name = &sink.name;
     let settings: Vec<_> = sink.config.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
+
+    // In a dry run, `shows` prints the configuration and returns true.
     if flags.dry_run.shows(
         output,
         &sink,
@@ -98,6 +101,8 @@ pub(super) async fn run(flags: Flags, session: &Session, output: &Output) -> Res
     } else {
         "A change that the table cannot take stops it".to_owned()
     };
+
+    // The task's warnings begin with their subject. They show where the planned history does not apply to this table.
     let has_warning =
         |subject: &str| warnings.iter().any(|warning| warning.starts_with(&format!("{subject} of {table}:")));
     let history = if has_warning("upkeep") { IcebergHistory::WithoutUpkeep } else { sink.history() };
