@@ -61,6 +61,7 @@ const RESOURCE_FLAGS: [(&str, ResourceType); 5] = [
 
 type Resource = (ResourceType, String, PatternType);
 
+/// Lists the ACLs of the named resources, or adds or removes ACLs for each of them.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     check(arguments)?;
     let resources = resources(arguments)?;
@@ -84,6 +85,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
                 false if arguments.has("force") || confirm(resource, &acls, console)? => {
                     remove(&admin, resource, acls, console).await
                 }
+
+                // The user has declined the removal, so this resource is skipped.
                 false => Ok(()),
             }
             .map_err(failure)?;
@@ -225,6 +228,7 @@ pub(super) fn principals(arguments: &Arguments, flag: &str) -> Result<Vec<Princi
     arguments.each(flag).map(parse).collect()
 }
 
+/// Creates those of the ACLs that do not exist yet, and warns of a host that no client can match.
 async fn add(
     admin: &Admin,
     resource: &Resource,
@@ -307,6 +311,8 @@ async fn remove(
     Ok(())
 }
 
+/// Prints the ACLs of the resources, or all ACLs if there are no resources. Each of `principals` gets a section with
+/// only its own.
 async fn list(
     admin: &Admin,
     resources: &BTreeSet<Resource>,

@@ -59,6 +59,7 @@ pub(crate) const TOOL: Tool = Tool {
     run,
 };
 
+/// Runs a subcommand, and prints its result.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let (of_controllers, with_fenced) = (arguments.has(CONTROLLER.name), arguments.has(FENCED.name));
     if of_controllers && with_fenced {
@@ -77,11 +78,14 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
                 admin.unregister_controller(id).await?;
                 vec![format!("Controller {id} is no longer registered.")]
             }
+
+            // Only the commands that unregister a node take `--id`, so this is `unregister`.
             (_, Some(id)) => {
                 admin.unregister_broker(id).await?;
                 vec![format!("Broker {id} is no longer registered.")]
             }
             (Some("api-versions"), _) => {
+                // The `false` leaves out fenced brokers.
                 for Endpoint { node, .. } in admin.list_endpoints(false).await? {
                     super::broker_api_versions::print(console, &node, admin.api_versions(node.id).await);
                 }
@@ -90,6 +94,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             (Some("cluster-id"), _) => {
                 vec![format!("Cluster ID: {}", admin.describe_cluster().await?.cluster_id)]
             }
+
+            // The remaining command is `list-endpoints`.
             _ => table(&admin.list_endpoints(with_fenced).await?, of_controllers),
         })
     })?;

@@ -60,6 +60,7 @@ pub(crate) const TOOL: Tool = Tool {
     run,
 };
 
+/// Describes or alters the configs of an entity, or the quotas and credentials of users, clients and IP addresses.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if arguments.has("alter") == arguments.has("describe") {
         return usage("Command must include exactly one action: --describe, --alter");
@@ -97,6 +98,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Returns the entity that the flags name, and refuses flags that do not suit the action.
 fn check(arguments: &Arguments) -> Result<Entity> {
     let entity = Entity::of(arguments)?;
     if arguments.has("describe") {
@@ -109,6 +111,7 @@ fn check(arguments: &Arguments) -> Result<Entity> {
         return Ok(entity);
     }
 
+    // An empty name means the default entity, which only brokers have here. `has_no_name` is true for that too.
     if entity.kind == ResourceType::Broker && entity.name.is_none() {
         return failed(
             "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips",
@@ -248,6 +251,7 @@ async fn configs(
     Ok(entries)
 }
 
+/// Applies the changes to an entity's configs. `error_prefix` goes before the message if the broker refuses them.
 async fn alter(
     admin: &Admin,
     entity: &Entity,
@@ -257,6 +261,7 @@ async fn alter(
 ) -> Result<()> {
     let name = entity.name.as_deref().unwrap_or_default();
     if entity.kind == ResourceType::BrokerLogger {
+        // The two flags ask for only the entity's own configs, and for no synonyms.
         let known = configs(admin, entity.kind, name, false, false).await?;
         let is_known = |name: &str| known.iter().any(|entry| entry.name == name);
         let names = changes.iter().map(|(name, _)| name.as_str());

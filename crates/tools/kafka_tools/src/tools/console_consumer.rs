@@ -125,6 +125,7 @@ fn check(arguments: &Arguments) -> Result<()> {
     common::check_deprecated(arguments, "consumer.config")
 }
 
+/// Builds the consumer's options from the tool's defaults, the config file and the flags.
 fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<ConsumerOptions>> {
     let (mut all, group) = common::configs(arguments, "consumer.config")?;
     if group.is_some() && arguments.has("partition") {
@@ -186,11 +187,14 @@ fn start_offset(arguments: &Arguments) -> Result<StartOffset> {
     }
 }
 
+/// Connects, and prints records until the limit, the timeout or a signal ends it.
 async fn read(mut options: Secured<ConsumerOptions>, mut work: Work, console: &mut Console) -> Result<()> {
     let connected = work.printer.connect(options.client.api_timeout, console, async |console| {
         reach(&mut options.client, console).await?;
         Ok(options.build().await?)
     });
+
+    // `None` means that connecting has timed out, which has been reported and is no failure.
     let Some(mut consumer) = connected.await? else { return Ok(()) };
 
     match &work.source {
@@ -198,6 +202,8 @@ async fn read(mut options: Secured<ConsumerOptions>, mut work: Work, console: &m
         Source::Pattern(pattern) => consumer.subscribe_pattern(pattern)?,
         Source::Partition(partition, start_offset) => {
             consumer.assign([partition.clone()])?;
+
+            // An empty list seeks in all assigned partitions.
             match start_offset {
                 StartOffset::Earliest => consumer.seek_to_beginning(&[])?,
                 StartOffset::Latest => consumer.seek_to_end(&[])?,

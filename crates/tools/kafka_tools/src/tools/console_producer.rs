@@ -73,6 +73,7 @@ pub(crate) const TOOL: Tool = Tool {
 /// Kafka's name of the only line reader there is.
 const LINE_READER: &str = "LineMessageReader";
 
+/// Checks the flags, and sends each line of standard input as a record.
 pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     for (new, old) in [
         ("reader-property", "property"),
@@ -85,6 +86,8 @@ pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
 
     let topic = arguments.get("topic").unwrap_or_default();
+
+    // `format_of` recognizes the line readers that encode with a schema.
     if let Some(class) = arguments
         .get("line-reader")
         .filter(|class| !class.ends_with(LINE_READER) && format_of(class).is_none())
@@ -112,6 +115,7 @@ pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Builds the producer's options. Flags win over the given properties, and those over the tool's defaults.
 fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<ProducerOptions>> {
     let mut options = Secured::from(ProducerOptions::new(""));
     options.retries = 3;
@@ -149,6 +153,8 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Produ
     Ok(options)
 }
 
+/// Sends the lines until the input ends. With `sync`, each record is awaited, and a failed one ends the tool.
+/// Otherwise failed records are only printed.
 async fn send_lines(
     producer: &Producer,
     reader: &mut LineReader,

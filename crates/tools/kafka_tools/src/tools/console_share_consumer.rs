@@ -49,6 +49,7 @@ const LOGGER: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
 /// The default group id and client id.
 const NAME: &str = "console-share-consumer";
 
+/// Joins the share group, and prints records until the limit, the timeout or a signal ends it.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let Some(topic) = arguments.get("topic") else { return usage("--topic is a required argument") };
     if arguments.has("reject") && arguments.has("release") {
@@ -68,6 +69,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
             reach(&mut options.client, console).await?;
             Ok(options.build().await?)
         });
+
+        // `None` means that connecting has timed out, which has been reported and is no failure.
         let Some(mut consumer) = connected.await? else { return Ok(()) };
         consumer.subscribe([topic])?;
 
@@ -91,6 +94,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     done
 }
 
+/// Prints the polled records, and acknowledges each as the flags say. A failed or empty poll ends the loop without an
+/// error.
 async fn print(
     consumer: &mut ShareConsumer,
     printer: &mut Printer,
@@ -114,6 +119,9 @@ async fn print(
             if !printer.wants_more() || done.is_err() {
                 break;
             }
+
+            // `print` returns false for a record that cannot be formatted, if `on_error` is set. Without it, that is
+            // an error.
             match printer.print((record, Some(record.delivery_count)), on_error, console) {
                 Ok(true) => outcomes.push(outcome),
                 Ok(false) => outcomes.push(AcknowledgeType::Reject),

@@ -97,6 +97,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
 }
 
+/// Refuses combinations of flags that make no sense, and warns of a reset that will change nothing.
 fn check(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let groups = ["group", "all-groups"];
     flags::check_views(arguments)?;
@@ -110,6 +111,7 @@ fn check(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
 
     if arguments.has("reset-offsets") {
+        // The `false` allows a reset with neither `--dry-run` nor `--execute`.
         flags::check_dry_run(arguments, false)?;
         if !arguments.has("dry-run") && !arguments.has("execute") {
             console.error(format_args!(
@@ -155,6 +157,8 @@ fn execute(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Resets the offsets of each group that has no members, and prints them. A group that does not exist can be reset
+/// too.
 async fn reset(
     admin: &Admin,
     groups: &[String],
@@ -162,6 +166,7 @@ async fn reset(
     arguments: &Arguments,
     console: &mut Console,
 ) -> Result<()> {
+    // The order is that of a Java `HashMap`, in which Kafka's tool prints the groups.
     let names = names_in_hash_order(groups.iter().map(String::as_str));
     let mut described = admin.describe_consumer_groups(&names).await;
 
@@ -180,16 +185,20 @@ async fn reset(
         resets.push((group, offsets));
     }
 
+    // `export` prints CSV and returns true if `--export` is given.
     if !reset::export(&resets, arguments, console) {
         reset::print(&resets, console);
     }
     Ok(())
 }
 
+/// Prints the groups. `--type` and `--state` each add a column, and filter if they have a value.
 async fn list(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Result<()> {
     let (with_type, with_state) = (arguments.has("type"), arguments.has("state"));
     let types = match arguments.get("type").filter(|text| !text.is_empty()) {
         Some(text) => types(text)?,
+
+        // An empty list matches every type.
         None if with_type || with_state => Vec::new(),
         None => vec![GroupType::Classic, GroupType::Consumer],
     };

@@ -129,6 +129,7 @@ impl RebalanceListener for Listener {
     }
 }
 
+/// Subscribes and reads the records. Without a reporting interval, one line of totals is printed at the end.
 async fn measure(
     options: Secured<ConsumerOptions>,
     work: Settings,
@@ -166,6 +167,8 @@ async fn measure(
     Ok(())
 }
 
+/// Polls until enough records are read or none arrives within the timeout, and returns the totals. With a reporting
+/// interval, a line is printed for each.
 async fn read(
     consumer: &mut Consumer,
     work: &Settings,
@@ -193,6 +196,8 @@ async fn read(
         bar.set_position(total.records);
 
         if let Some(interval) = work.interval.filter(|interval| window_start.elapsed() >= *interval) {
+            // `window` has the totals at the start of this interval, and `joined` is the interval's time without an
+            // assignment. The 0 in the line is the column `threadId`.
             let new = total.since(window);
             let joined = rebalance_time.with(|rebalance_time| std::mem::take(&mut rebalance_time.window));
             let line = columns(total, new, window_start.elapsed().max(interval), joined);

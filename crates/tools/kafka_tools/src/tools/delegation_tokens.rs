@@ -31,6 +31,7 @@ pub(crate) const TOOL: Tool = Tool {
     run,
 };
 
+/// Runs the one action that the flags name.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let actions: Vec<_> =
         ["create", "renew", "expire", "describe"].into_iter().filter(|flag| arguments.has(flag)).collect();
@@ -49,6 +50,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
 
     let (owners, renewers) =
         (principals(arguments, "owner-principal")?, principals(arguments, "renewer-principal")?);
+
+    // A period of -1 means the broker's default when creating or renewing, and at once when expiring.
     let period = |flag| arguments.parsed(flag).map(|ms| ms.unwrap_or(-1_i64));
     let hmac = || match arguments.get("hmac").map(|text| BASE64_STANDARD.decode(text.trim())) {
         Some(Ok(hmac)) => Ok(hmac.into()),

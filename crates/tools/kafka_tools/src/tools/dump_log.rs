@@ -68,6 +68,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     Ok(())
 }
 
+/// Prints one file according to its suffix, and adds its faults to `report`. An unknown suffix is only mentioned.
 fn dump(file: &str, arguments: &Arguments, report: &mut Report, console: &mut Console) -> Result<()> {
     let path = Path::new(file);
     let (verify_only, sanity_only) =

@@ -53,8 +53,12 @@ struct Shape {
     header_value: Option<usize>,
 }
 
+/// Sends each record and waits to receive it. Prints the latency of every thousandth in milliseconds, and a summary at
+/// the end.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let arguments = &with_positional_as_flags(arguments, console)?;
+
+    // The topic, the number of records, the acks and the record size are required.
     if let Some(flag) = POSITIONAL[1..5].iter().find(|flag| !arguments.has(flag)) {
         return usage(format!("Missing required argument \"[{flag}]\""));
     }
@@ -77,6 +81,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         ("linger.ms", Some("0")),
     ];
     configs.extend(fixed.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))));
+
+    // Each property goes to both clients, and counts as known if either knows it.
     apply(&configs, console, |name, value| Ok(producer.set(name, value)? | consumer.set(name, value)?))?;
 
     let topic = arguments.get("topic").unwrap_or_default();

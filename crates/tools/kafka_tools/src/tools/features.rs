@@ -135,6 +135,8 @@ fn rows(features: &FeatureDescription) -> Vec<String> {
     features.supported.iter().map(row).collect()
 }
 
+/// Runs `upgrade`, `downgrade` or `disable`, and prints a line for each feature. All features succeed or fail
+/// together.
 fn update(command: &str, arguments: &Arguments, console: &mut Console) -> Result<()> {
     let upgrade_type = match command {
         "upgrade" => UpgradeType::Upgrade,
@@ -148,6 +150,8 @@ fn update(command: &str, arguments: &Arguments, console: &mut Console) -> Result
 
     let is_dry = arguments.has("dry-run");
     let options = client_options(arguments, console)?;
+
+    // The inner result is that of the update, whose error is printed for each feature below.
     let outcome = block_on(async {
         let admin = connect_to_brokers_or_controllers(arguments, options, console).await?;
         let features = admin.describe_features(None).await?;

@@ -41,6 +41,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     offsets(arguments, console).map_err(|error| error.within("Error occurred: "))
 }
 
+/// Prints the offset that `--time` names for each matching partition. A partition that fails is reported and skipped.
 fn offsets(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if arguments.has("topic-partitions") && (arguments.has("topic") || arguments.has("partitions")) {
         return failed("--topic-partitions cannot be used with --topic or --partitions");

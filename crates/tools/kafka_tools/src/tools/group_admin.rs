@@ -156,7 +156,8 @@ pub(super) async fn undeletable(
     Ok(groups.iter().filter_map(|group| Some((group.clone(), reason(group)?))).collect())
 }
 
-/// Deletes the groups that are not among `failures`, reports on all, and returns the deleted ones.
+/// Deletes the groups that are not among `failures`, reports on all, and returns the deleted ones. `failures` has the
+/// groups that the caller has already refused, each with its reason.
 pub(super) async fn delete<'a>(
     admin: &Admin,
     kind: GroupType,

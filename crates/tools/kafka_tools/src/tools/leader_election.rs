@@ -44,6 +44,7 @@ pub(crate) const TOOL: Tool = Tool {
     run,
 };
 
+/// Runs the elections, and prints the results. A partition that needs no election is no failure.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let (election, name) = match arguments.get("election-type").map(str::to_lowercase).as_deref() {
         Some("preferred") => (ElectionType::Preferred, "PREFERRED"),

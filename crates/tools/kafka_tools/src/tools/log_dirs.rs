@@ -26,6 +26,7 @@ pub(crate) const TOOL: Tool = Tool {
     run,
 };
 
+/// Prints the log directories of the listed brokers, or of all brokers if none is listed.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if !arguments.has("describe") {
         return usage("Missing required argument \"[describe]\"");

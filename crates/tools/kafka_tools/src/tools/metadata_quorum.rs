@@ -78,6 +78,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
 }
 
+/// Prints the quorum's summary for `--status`, or a row for each replica for `--replication`.
 fn describe(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let (status, replication) = (arguments.has("status"), arguments.has("replication"));
     let is_readable = arguments.has("human-readable");
@@ -147,6 +148,7 @@ fn rows(quorum: &QuorumDescription, now_ms: Option<i64>) -> Vec<Vec<String>> {
     leader.chain(followers).chain(quorum.observers.iter().map(|observer| row(observer, "Observer"))).collect()
 }
 
+/// Formats the output of `--status`. The lag in time is -1 if it is unknown.
 fn summary(quorum: &QuorumDescription, cluster_id: &str) -> String {
     let leader = quorum.voters.iter().find(|voter| voter.id == quorum.leader);
     let slowest = quorum.voters.iter().min_by_key(|voter| voter.log_end);
@@ -210,6 +212,8 @@ struct Controller {
 }
 
 impl Controller {
+    /// Reads a controller's id and endpoints from its properties file, and its directory id from its metadata
+    /// directory.
     fn read(file: &str) -> Result<Self> {
         let given = read_properties(file)?;
         let get = |name: &str| {
@@ -299,6 +303,7 @@ fn add(arguments: &Arguments, console: &mut Console) -> Result<()> {
     Ok(())
 }
 
+/// Removes a voter from the quorum, and with `--unregister` also removes its registration.
 fn remove(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let id: i32 = arguments.parsed("controller-id")?.unwrap_or_default();
     if id < 0 {

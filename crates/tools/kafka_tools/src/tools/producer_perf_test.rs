@@ -154,6 +154,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Reads from the flags what is to be sent. The default throughput of -1 means no limit.
 fn work(arguments: &Arguments, console: &mut Console) -> Result<Work> {
     let sources = ["record-size", "payload-file", "payload-monotonic"];
     match sources.iter().filter(|source| arguments.has(source)).count() {
@@ -370,6 +371,8 @@ fn print_totals(statistics: &Mutex<Statistics>, elapsed: Duration, console: &mut
     }
 }
 
+/// Sends all records at the wanted throughput, which is counted from `start`. Each delivery is added to `statistics`
+/// when it completes.
 async fn send_all(
     producer: &mut Sender,
     work: &Work,

@@ -135,6 +135,7 @@ fn action(arguments: &Arguments) -> Result<&'static str> {
     }
 }
 
+/// Prints the current assignment of the topics, and proposes one on the brokers of `--broker-list`. Changes nothing.
 async fn generate(
     admin: &Admin,
     topics: &BTreeSet<String>,
@@ -209,6 +210,8 @@ async fn current(admin: &Admin, plan: &Plan) -> Result<Plan> {
     Ok(current)
 }
 
+/// Checks a plan, prints the current assignment for a rollback, and starts the moves between brokers and then those
+/// between log directories.
 async fn execute(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mut Console) -> Result<()> {
     plan.check()?;
     let ongoing = admin.list_reassignments().await?;

@@ -59,6 +59,7 @@ struct Partition {
 /// The records and the high watermark that each replica returned.
 type Responses = BTreeMap<NodeId, (Bytes, i64)>;
 
+/// Compares the replicas until a signal arrives. Differences are printed at once, and the largest lag at intervals.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let topics = TopicFilter::new(arguments.get("topics-include").unwrap_or(".*"))?;
     let fetch_size: i32 = arguments.parsed("fetch-size")?.unwrap_or(1 << 20);
@@ -176,6 +177,7 @@ async fn round(
     differences
 }
 
+/// Builds the fetch of all partitions that have a replica on `node`.
 fn request(
     partitions: &BTreeMap<TopicPartition, Partition>,
     node: NodeId,
@@ -189,6 +191,9 @@ fn request(
             topics.push(FetchTopic { topic, topic_id, ..FetchTopic::default() });
         }
         let topic = topics.last_mut().expect("it was added");
+
+        // The values of -1 say that the epochs and the log start offset are unknown, so the broker checks none of
+        // them.
         topic.partitions.push(FetchPartition {
             partition: name.partition.0,
             current_leader_epoch: -1,
@@ -200,6 +205,7 @@ fn request(
         });
     }
 
+    // The debugging replica id lets a follower answer too. A session epoch of -1 asks for no fetch session.
     FetchRequest {
         replica_id: DEBUGGING_REPLICA_ID,
         replica_state: ReplicaState { replica_id: DEBUGGING_REPLICA_ID, replica_epoch: -1 },

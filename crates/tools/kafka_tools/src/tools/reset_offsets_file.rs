@@ -55,6 +55,7 @@ pub(super) fn read(file: &str) -> Result<Vec<Wanted>> {
 /// A line number and its error. Line 0 means the whole file.
 type LineError = (usize, String);
 
+/// Returns the offsets of the file, or the number of the first bad line with the reason.
 fn parse(text: &str) -> std::result::Result<Vec<Wanted>, LineError> {
     let mut rows = rows(text);
     // Comments are skipped, and so is the Markdown fence around a table that was copied from a page.
@@ -83,6 +84,8 @@ fn parse(text: &str) -> std::result::Result<Vec<Wanted>, LineError> {
         let key = (entry.group.clone(), entry.partition.clone());
         match seen.insert(key, (row.line, entry.offset)) {
             None => wanted.push(entry),
+
+            // A repeated row with the same offset is harmless.
             Some((_, offset)) if offset == entry.offset => {}
             Some((line, _)) => {
                 return Err((

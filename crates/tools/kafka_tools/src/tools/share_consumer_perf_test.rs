@@ -46,6 +46,7 @@ pub(crate) const TOOL: Tool = Tool {
 /// How soon a consumer without records notices that the others have finished.
 const POLL: Duration = Duration::from_millis(100);
 
+/// Creates a share consumer for each of `--threads`, and measures them together.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let settings = Settings::of(arguments)?;
     let count: usize = arguments.parsed("threads")?.unwrap_or(1);
@@ -57,6 +58,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         Secured::from(ShareConsumerOptions::new("", "").client_id("perf-share-consumer-client"));
     (options.fetch_max_bytes, options.check_crcs) = (1024 * 1024, false);
     let group = arguments.get("group").unwrap_or("perf-share-consumer").to_owned();
+
+    // The last argument of `configs` names the config that `--fetch-size` sets.
     apply(&common::configs(arguments, group, "fetch.max.bytes")?, console, |name, value| {
         options.set(name, value)
     })?;
@@ -81,6 +84,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Runs each consumer in a task of its own, and prints their progress and then the totals.
 async fn measure(
     consumers: Vec<ShareConsumer>,
     settings: &Settings,

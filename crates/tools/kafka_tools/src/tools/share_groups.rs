@@ -73,6 +73,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     }
 }
 
+/// Refuses combinations of flags that make no sense.
 fn check(arguments: &Arguments) -> Result<()> {
     let has = |flag| arguments.has(flag);
     flags::check_views(arguments)?;
@@ -91,6 +92,7 @@ fn check(arguments: &Arguments) -> Result<()> {
     }
 
     if has("reset-offsets") {
+        // The `true` requires one of `--dry-run` and `--execute`.
         flags::check_dry_run(arguments, true)?;
         if !has("group") {
             return usage("Option [reset-offsets] takes the option: [group]");
@@ -139,6 +141,7 @@ fn execute(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Prints the state or the members of each group, or else its offsets. An error for any group fails the command.
 async fn describe(
     admin: &Admin,
     groups: &[String],

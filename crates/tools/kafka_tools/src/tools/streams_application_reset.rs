@@ -56,6 +56,7 @@ pub(crate) const TOOL: Tool = Tool {
 const SCENARIOS: [&str; 7] =
     ["to-offset", "to-datetime", "by-duration", "to-earliest", "to-latest", "from-file", "shift-by"];
 
+/// Checks the flags, connects, and resets the application.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if !arguments.has("application-id") {
         return usage("Missing required option(s) [application-id]");
@@ -149,6 +150,8 @@ impl Reset<'_> {
     }
 
     /// Resets the group's offsets. Returns false if a topic is missing.
+    ///
+    /// `topics` are the cluster's topics, without Kafka's own internal ones.
     async fn reset_offsets(
         &self,
         topics: &[String],
@@ -228,6 +231,8 @@ impl Reset<'_> {
     }
 
     /// Deletes the application's internal topics.
+    ///
+    /// `topics` are the cluster's topics, without Kafka's own internal ones.
     async fn delete_internal(
         &self,
         topics: &[String],

@@ -95,6 +95,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Refuses combinations of flags that make no sense.
 fn check(arguments: &Arguments) -> Result<()> {
     let has = |flag| arguments.has(flag);
     let groups = ["all-groups", "group"];
@@ -121,6 +122,7 @@ fn check(arguments: &Arguments) -> Result<()> {
     }
 
     if has("reset-offsets") {
+        // The `true` requires one of `--dry-run` and `--execute`.
         flags::check_dry_run(arguments, true)?;
         flags::needs_one_of(arguments, "reset-offsets", &groups)?;
         flags::check_one_scenario(arguments)?;
@@ -212,6 +214,8 @@ async fn delete_topics<'a>(admin: &Admin, topics: &'a [String]) -> Result<Vec<(&
     Ok(results.filter_map(|(topic, result)| Some((topic, result.err()?))).collect())
 }
 
+/// Deletes the groups, and with `--delete-all-internal-topics` the internal topics of those that were deleted. A group
+/// or topic that remains is printed, and is no error.
 async fn delete(
     admin: &Admin,
     groups: &[String],
@@ -257,6 +261,7 @@ async fn delete(
     Ok(())
 }
 
+/// Resets the offsets of each group that has no members, and prints them.
 async fn reset(
     admin: &Admin,
     groups: &[String],
@@ -275,6 +280,8 @@ async fn reset(
                 delete_internal_topics(admin, &description, arguments, console).await?;
                 offsets
             }
+
+            // A group that does not exist can be reset too, unless its topology would have to name the topics.
             Err(error)
                 if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND)
                     && !arguments.has("all-input-topics") =>
@@ -286,6 +293,7 @@ async fn reset(
         resets.push((group, offsets));
     }
 
+    // `export` prints CSV and returns true if `--export` is given.
     if !reset::export(&resets, arguments, console) {
         let columns = [("GROUP", 30), ("TOPIC", 30), ("PARTITION", 10), ("NEW-OFFSET", 15)];
         let lines = table(&columns.map(|(head, width)| (head, Width::Fixed(width))), &reset::rows(&resets));

@@ -107,6 +107,7 @@ fn execute(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Refuses combinations of flags that make no sense, and warns of `--delete-config`.
 fn check(arguments: &Arguments, console: &mut Console) -> Result<()> {
     if ACTIONS.iter().filter(|action| arguments.has(action)).count() != 1 {
         return usage(
@@ -166,6 +167,7 @@ fn check(arguments: &Arguments, console: &mut Console) -> Result<()> {
     Ok(())
 }
 
+/// Creates the topic that the flags describe.
 async fn create(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Result<()> {
     let name = arguments.get("topic").unwrap_or_default();
     let mut topic = NewTopic::new(name);
@@ -197,6 +199,8 @@ async fn create(admin: &Admin, arguments: &Arguments, console: &mut Console) -> 
              To avoid issues it is best to use either, but not both."
         ));
     }
+
+    // The `false` creates the topic, and does not only validate the request.
     let created = admin.create_topics(&[topic], false).await?.remove(0);
     match created {
         Ok(_) => {

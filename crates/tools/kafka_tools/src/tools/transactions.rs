@@ -139,6 +139,7 @@ async fn list(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Re
     Ok(())
 }
 
+/// Prints the state of one transactional id, as its coordinator knows it.
 async fn describe(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Result<()> {
     let id = arguments.get("transactional-id").unwrap_or_default();
     let failure = format!("Failed to describe transaction state of transactional-id `{id}`");

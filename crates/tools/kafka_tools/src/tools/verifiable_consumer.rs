@@ -73,7 +73,10 @@ pub(crate) const TOOL: Tool = Tool {
 /// The logger of Kafka's tool.
 const LOGGER: &str = "org.apache.kafka.tools.VerifiableConsumer";
 
+/// Consumes until the limit, an error or a signal, and prints the events. An error while consuming is logged, and does
+/// not fail the tool.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
+    // A negative limit means none.
     let max_messages =
         arguments.parsed::<i64>("max-messages")?.and_then(|max_messages| usize::try_from(max_messages).ok());
     let mut options = options(arguments, console)?;
@@ -93,6 +96,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         let done = reading.run(&mut consumer, &mut rebalance_events, console).await;
 
         let requested = || event("shutdown_requested", json!({}));
+
+        // `run` returns false if a signal has ended it.
         let interrupted = matches!(done, Ok(false));
         if interrupted {
             print_event(requested(), console);
@@ -120,6 +125,7 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     })
 }
 
+/// Builds the consumer's options. The flags and their defaults win over the config file.
 fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<ConsumerOptions>> {
     if arguments.has("consumer.config") && arguments.has("command-config") {
         return failed("Options --consumer.config and --command-config are mutually exclusive.");

@@ -105,6 +105,7 @@ fn options(arguments: &Arguments, console: &mut Console) -> Result<Secured<Produ
     Ok(options)
 }
 
+/// Sends the numbers until all are sent or a signal arrives, and prints each result and then the totals.
 async fn produce(producer: Producer, mut work: Work, console: &mut Console) -> Result<()> {
     print_event(event("startup_complete", json!({})), console);
     let start = Instant::now();
@@ -131,7 +132,7 @@ async fn produce(producer: Producer, mut work: Work, console: &mut Console) -> R
             report_result(refused, &work.topic, &mut acked, console);
         }
 
-        // Results are printed while the next record is not yet due.
+        // Results are printed while the next record is not yet due. A throughput of zero or less means no limit.
         let due = match u32::try_from(work.throughput) {
             Ok(throughput) if throughput > 0 => {
                 start + Duration::from_secs_f64(sent as f64 / f64::from(throughput))

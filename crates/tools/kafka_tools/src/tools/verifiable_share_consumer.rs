@@ -77,7 +77,10 @@ struct Reading<'a> {
     renewals: HashMap<(i32, i64), usize>,
 }
 
+/// Consumes until the limit, an error or a signal, and prints the events. An error while consuming is logged, and does
+/// not fail the tool.
 fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
+    // `left` is the number of records still to be acknowledged. A negative limit means none.
     let left = arguments.parsed::<i64>("max-messages")?.and_then(|limit| usize::try_from(limit).ok());
     let commit = match arguments.get("acknowledgement-mode").unwrap_or("auto").to_lowercase().as_str() {
         "auto" => Commit::Auto,
@@ -150,6 +153,7 @@ fn ack_pattern(arguments: &Arguments) -> Result<Vec<AcknowledgeType>> {
 }
 
 impl Reading<'_> {
+    /// Sets the group's offset reset strategy if one is given, and then consumes and acknowledges up to the limit.
     async fn run(
         &mut self,
         consumer: &mut ShareConsumer,
@@ -189,6 +193,7 @@ impl Reading<'_> {
                 consumer.acknowledge(record, outcome)?;
             }
 
+            // The results of a commit arrive through `self.results`, so the returned ones are dropped.
             match self.commit {
                 Commit::Auto => {}
                 Commit::Sync => drop(consumer.commit().await),

@@ -30,6 +30,9 @@ impl Selection {
     pub(super) fn of(arguments: &Arguments) -> Result<Option<Self>> {
         let name = |value: Option<&str>| value.map_or(Name::Default, |name| Name::Exactly(name.to_owned()));
         let mut names = arguments.in_order(&["entity-name", "entity-default"]).into_iter().map(name);
+
+        // A kind has the word of the command line (`.0`) and the entity type of the protocol (`.1`). An entity type
+        // without quotas gives `None`.
         let kinds: Vec<_> = arguments
             .each("entity-type")
             .map(|plural| KINDS.into_iter().find(|kind| plural.strip_suffix('s') == Some(kind.0)))
@@ -97,6 +100,8 @@ impl Selection {
         Ok(())
     }
 
+    /// Sets or deletes the quotas and SCRAM credentials of the selected entity. All changes are parsed before the
+    /// first is made.
     pub(super) async fn alter(
         &self,
         admin: &Admin,

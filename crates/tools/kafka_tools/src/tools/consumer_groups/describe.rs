@@ -14,6 +14,8 @@ use crate::tools::group_admin::{by_topic, execution_exception, or_missing, print
 use crate::tools::hash_order::names_in_hash_order;
 use crate::tools::table::{Width, table};
 
+/// Describes the groups, and prints the table that the flags choose for each. An error for any group fails the
+/// command.
 pub(super) async fn run(
     admin: &Admin,
     groups: &[String],
@@ -148,6 +150,7 @@ async fn ends(
     listed.into_iter().map(end).collect()
 }
 
+/// Returns the lines of the table of a group's offsets. `verbose` adds the leader epochs.
 fn offsets(group: &str, rows: &[Row<'_>], verbose: bool) -> Vec<String> {
     let mut columns = vec![
         ("GROUP", Width::Least(15)),
@@ -188,8 +191,11 @@ fn offsets(group: &str, rows: &[Row<'_>], verbose: bool) -> Vec<String> {
     table(&columns, &cells)
 }
 
+/// Returns the lines of the table of a group's members. `verbose` adds their epochs and assignments.
 fn members(group: &ConsumerGroupDescription, verbose: bool) -> Vec<String> {
     let has_static_members = group.members.iter().any(|member| member.group_instance_id.is_some());
+
+    // A member is upgraded if it uses the consumer protocol of KIP-848, and not the classic one.
     let has_member = |upgraded| group.members.iter().any(|member| member.upgraded == Some(upgraded));
     let has_both_protocols = has_member(true) && has_member(false);
 

@@ -37,6 +37,9 @@ fn print_sanity_passed(path: &Path, console: &mut Console) {
 }
 
 /// Prints an offset index, and compares it with its segment. Batches larger than `max_batch` bytes are not compared.
+///
+/// `base` is the segment's base offset. `verify_only` compares without printing the entries, and `sanity_only` checks
+/// only the file's length.
 pub(super) fn dump_offsets(
     path: &Path,
     base: Offset,
@@ -91,6 +94,9 @@ fn last_offset_at(segment: &mut Segment, position: i32, limit: Option<u64>) -> O
 }
 
 /// Prints a time index, and compares it with its segment.
+///
+/// `base` is the segment's base offset. `verify_only` compares without printing the entries, and `sanity_only` checks
+/// the index without reading the segment.
 pub(super) fn dump_times(
     path: &Path,
     base: Offset,

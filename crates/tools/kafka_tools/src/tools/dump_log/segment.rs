@@ -67,7 +67,7 @@ impl Segment {
     }
 }
 
-/// Prints the batches of a file.
+/// Prints the batches in the first `max_bytes` of a file, and adds the gaps between its offsets to `report`.
 pub(super) fn dump(
     path: &Path,
     depth: &Depth,
@@ -84,6 +84,7 @@ pub(super) fn dump(
     let mut decompressors = Decompressors::new();
     let mut gaps = Gaps::new();
     while !console.is_closed() {
+        // `None` sets no limit on the size of a batch.
         let batch = segment.next(None).map_err(|error| unreadable(path, &error))?;
         let Some((position, bytes)) = batch else { break };
         bar.set_position(segment.position);
@@ -182,6 +183,8 @@ fn time_name(batch: &Batch<'_>) -> &'static str {
     }
 }
 
+/// Prints a line for each record of a batch, whose encoded form is `bytes`. Records that cannot be read are reported
+/// on standard error, and the dump goes on.
 fn dump_records(
     batch: &Batch<'_>,
     bytes: &Bytes,

@@ -89,6 +89,7 @@ impl Columns {
         columns
     }
 
+    /// Appends the chosen columns of a record to `out`, as one line. Only a share consumer has a `delivery_count`.
     pub(super) fn append(
         &self,
         record: &ConsumerRecord,

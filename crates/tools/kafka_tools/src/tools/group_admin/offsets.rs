@@ -37,6 +37,8 @@ pub(crate) fn named(arguments: &Arguments, flag: &str) -> Result<Selection> {
     Ok((partitions?.concat(), whole.into_iter().map(Into::into).collect()))
 }
 
+/// Deletes a group's offsets in the given partitions and in all partitions of the given topics, and prints the result
+/// of each. A refused deletion is printed, and is no error of this function.
 pub(crate) async fn delete(
     admin: &Admin,
     group: &str,

@@ -80,6 +80,7 @@ pub(super) fn tree(image: &Image, at: WallTime) -> Node {
     Node::directory([("image", of_image(image, at)), ("local", Node::directory(local))])
 }
 
+/// Builds the tree of a metadata image. `at` is the time that the file `provenance` shows.
 fn of_image(image: &Image, at: WallTime) -> Node {
     let time = format(at.0, "yyyy-MM-ddTHH:mm:ss.SSS");
     let time = time.trim_end_matches('0').trim_end_matches('.');
@@ -113,6 +114,7 @@ fn of_image(image: &Image, at: WallTime) -> Node {
 
     let mut scram = BTreeMap::from([("SCRAM-SHA-256", BTreeMap::new()), ("SCRAM-SHA-512", BTreeMap::new())]);
     for credential in image.scram_credentials() {
+        // In Kafka's records, the mechanism 1 is SCRAM-SHA-256, and 2 is SCRAM-SHA-512.
         let mechanism = if credential.mechanism == 1 { "SCRAM-SHA-256" } else { "SCRAM-SHA-512" };
         scram.entry(mechanism).or_default().insert(credential.name.clone(), Node::record(credential));
     }

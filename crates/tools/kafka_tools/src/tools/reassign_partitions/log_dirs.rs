@@ -120,6 +120,8 @@ pub(super) async fn verify(
     for ((broker, partition), target) in wanted {
         let dirs = replica_dirs.get(&(*broker, partition.clone())).cloned().unwrap_or_default();
         let replica = format!("{partition}-{broker}");
+
+        // A future directory is the one that the replica is being moved to.
         match (dirs.current, dirs.future) {
             (None, _) => console.line(format_args!(
                 "Partition {partition} is not found in any live log dir on broker {broker}. There is likely an offline log \

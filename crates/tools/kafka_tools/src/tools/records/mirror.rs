@@ -26,6 +26,8 @@ impl MirrorRecord {
         Ok(match self {
             Self::Heartbeat => {
                 let (source, target) = (string(&mut key)?, string(&mut key)?);
+
+                // The version is skipped, here and in a checkpoint.
                 value.i16()?;
                 let time = value.i64()?;
                 format!(

@@ -38,6 +38,8 @@ pub(super) fn run(config: &NodeConfig, console: &mut Console) -> Result<()> {
     print_list(console, ["Found log directory:", "Found log directories:"], &found);
     if let Some(meta) = &first {
         console.line(format_args!("Found metadata: {}\n", describe(meta)));
+
+        // Version 0 of `meta.properties` is that of a cluster in ZooKeeper mode.
         if meta.version == 0 {
             problems.push(
                 "The kafka configuration file appears to be for a cluster in KRaft mode, but the directories are \
@@ -47,6 +49,8 @@ pub(super) fn run(config: &NodeConfig, console: &mut Console) -> Result<()> {
         }
     }
     print_list(console, ["Found problem:", "Found problems:"], &problems);
+
+    // `Failure::Said` sets the exit code without a further message.
     if problems.is_empty() { Ok(()) } else { Err(Failure::Said) }
 }
 

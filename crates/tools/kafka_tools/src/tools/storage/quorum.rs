@@ -21,6 +21,8 @@ use crate::time;
 /// How many topics a summary names.
 const TOPICS_SHOWN: usize = 5;
 
+/// Describes the node's metadata log, or that of `--from`. With `--execute`, rebuilds the quorum from that log on this
+/// node.
 pub(super) fn recover(arguments: &Arguments, config: &NodeConfig, console: &mut Console) -> Result<()> {
     let own_dir = Path::new(&config.metadata_log_dir);
     let (_lock, own) = open(own_dir, config)?;
@@ -49,6 +51,9 @@ pub(super) fn recover(arguments: &Arguments, config: &NodeConfig, console: &mut 
         port: listener.port,
     });
     report_quarantine(own.rebuild(source, endpoints.collect(), now()).map_err(failure)?, console);
+
+    // Static voters, those of `controller.quorum.voters`, remain. This node and half of their number, rounded down,
+    // make a majority.
     match (summary.is_static, summary.voters.len() / 2) {
         (true, others @ 1..) => console.line(format_args!(
             "Start node {node} and exactly {others} of the other voters. Start the rest once the quorum has a leader."
@@ -70,6 +75,8 @@ pub(super) fn rejoin(config: &NodeConfig, console: &mut Console) -> Result<()> {
     Ok(())
 }
 
+/// Describes the node's metadata log. With `--execute`, quarantines it, so that the node fetches the quorum's metadata
+/// anew. A readable log that is not empty also needs `--accept-data-loss`.
 pub(super) fn reset(arguments: &Arguments, config: &NodeConfig, console: &mut Console) -> Result<()> {
     let dir = Path::new(&config.metadata_log_dir);
     let (_lock, own) = open(dir, config)?;

@@ -65,6 +65,9 @@ fn known(arguments: &Arguments, node_id: Option<NodeId>) -> Result<Known> {
 }
 
 /// Checks one directory, and repairs it with `--execute`. Returns the number of remaining findings.
+///
+/// `known` has the identities that the operator supplies, in case the directory has lost them. `kept` is where the
+/// repair keeps copies, by default beside the directory.
 fn repair_directory(
     dir: &Path,
     known: &Known,
@@ -128,6 +131,8 @@ fn repair_directory(
     }
 
     let after = verify(&OsDisk, dir).map_err(as_failure)?;
+
+    // A missing segment between two others does not count, because only a broker can fetch it again.
     let wrong = Vec::from_iter(after.wrong().filter(|finding| !finding.is_gap()));
     for finding in &wrong {
         console.line(format_args!("WRONG  {finding}"));

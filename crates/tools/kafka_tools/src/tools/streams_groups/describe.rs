@@ -14,6 +14,7 @@ use crate::tools::group_admin::{execution_exception, or_missing, print_error, pr
 use crate::tools::hash_order::partitions_in_hash_order;
 use crate::tools::table::{Width, table};
 
+/// Prints the view of a group that the flags choose. The default is its offsets.
 pub(super) async fn print(
     admin: &Admin,
     description: &StreamsGroupDescription,
@@ -47,6 +48,7 @@ pub(super) async fn print(
     Ok(())
 }
 
+/// Asks the coordinator for the group's topology, and returns its description as lines.
 async fn topology(admin: &Admin, group: &ConsumerGroupDescription) -> Result<Vec<String>> {
     let id = &group.group_id;
     let request = StreamsGroupDescribeRequest {
@@ -74,6 +76,7 @@ async fn topology(admin: &Admin, group: &ConsumerGroupDescription) -> Result<Vec
     for (title, nodes) in subtopologies.chain(stores) {
         lines.push(format!("   {title}"));
         for node in nodes {
+            // In the protocol, the node type 1 is a source and 3 a sink. Any other is shown as a processor.
             lines.push(match node.node_type {
                 1 => format!("    Source: {} (topics: [{}])", node.name, node.source_topics.join(", ")),
                 3 => format!("    Sink: {} (topic: {})", node.name, or_missing(node.sink_topic)),
@@ -106,6 +109,7 @@ fn state(group: &ConsumerGroupDescription, verbose: bool) -> Vec<String> {
     table(&columns, &[row])
 }
 
+/// Returns the lines of the table of a group's members and their tasks.
 fn members(description: &StreamsGroupDescription, verbose: bool) -> Vec<String> {
     let group = &description.group;
     // Each column with whether it is shown without `--verbose`.
@@ -162,6 +166,8 @@ fn tasks(tasks: &StreamsTasks, prefix: &str) -> String {
     text
 }
 
+/// Returns the lines of the table of the assigned partitions. Without a committed offset, the lag counts from the
+/// start of the log.
 async fn offsets(admin: &Admin, group: &ConsumerGroupDescription, verbose: bool) -> Result<Vec<String>> {
     let name = &group.group_id;
     let partitions =

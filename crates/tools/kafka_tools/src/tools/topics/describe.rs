@@ -24,6 +24,8 @@ pub(super) const FILTERS: [&str; 5] = [
 /// For each partition that is being reassigned, the brokers that it gains and those that it loses.
 type Moves = HashMap<(Arc<str>, i32), (Vec<NodeId>, Vec<NodeId>)>;
 
+/// Prints the chosen topics. `--topics-with-overrides` prints only the lines of topics, and the other filters only
+/// those of partitions.
 pub(super) async fn run(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Result<()> {
     let filter = FILTERS.into_iter().filter(|filter| arguments.has(filter)).collect::<Vec<_>>();
     if filter.len() > 1 {

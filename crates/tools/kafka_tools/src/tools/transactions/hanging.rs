@@ -18,6 +18,7 @@ const MAX_TIMEOUT_MINUTES: i64 = 15;
 
 const FAILURE: &str = "Failed to find hanging transactions";
 
+/// Prints the hanging transactions of a topic or of a broker's partitions.
 pub(super) async fn find(admin: &Admin, arguments: &Arguments, console: &mut Console) -> Result<()> {
     let (topic, broker) = (arguments.get("topic"), arguments.parsed("broker-id")?.map(NodeId));
     if topic.is_none() && broker.is_none() {
