@@ -82,6 +82,7 @@ async fn wait_for(servers: &[String], patience: Duration, console: &mut Console)
     let list = servers.join(",");
     let mut addresses: Vec<SocketAddr> = Vec::new();
     for server in servers {
+        // A name that does not resolve is skipped.
         addresses.extend(lookup_host(server).await.into_iter().flatten());
     }
     if addresses.is_empty() {

@@ -212,6 +212,8 @@ impl Flags {
                 Takes::Optional(_) if given.is_none() => {
                     given = rest.next_if(|next| is_value(&next)).cloned();
                 }
+
+                // The value was given after an equals sign.
                 _ => {}
             }
 

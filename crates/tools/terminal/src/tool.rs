@@ -75,6 +75,8 @@ pub fn run_tool(tool: &Tool, arguments: &[String], console: &mut Console) -> u8 
             console.error(format_args!("{}", tool.flags.help().trim_end()));
             1
         }
+
+        // The tool has printed its error already.
         Err(Failure::Said) => 1,
         Err(Failure::Error(text)) => {
             console.flush();
