@@ -117,6 +117,8 @@ impl<'a> ConnectCluster<'a> {
         };
 
         cluster.start(Victim::Node)?;
+
+        // The node logs this word once it is ready.
         cluster.wait_for(" serving ").await?;
         cluster.start(Victim::Worker(0))?;
         cluster.start(Victim::Worker(1))?;

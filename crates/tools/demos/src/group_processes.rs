@@ -164,6 +164,7 @@ impl<'a> GroupRun<'a> {
             console,
         };
 
+        // An empty `server` means that the user has given no cluster.
         if run.server.is_empty() && run.setup.common.nodes > 1 {
             run.start_cluster().await?;
         } else if run.server.is_empty() {
@@ -177,6 +178,8 @@ impl<'a> GroupRun<'a> {
         for (name, value) in run.setup.topic_configs {
             topic = topic.config(*name, *value);
         }
+
+        // The `false` creates the topic, and does not only validate the request.
         admin.create_topics(&[topic], false).await?.remove(0)?;
         if let Some((_, killed)) = &mut run.cluster {
             // The new topic's metadata may not have reached every broker yet.
@@ -187,6 +190,8 @@ impl<'a> GroupRun<'a> {
                 }
             };
             let leaders = described.partitions.iter().filter_map(|partition| partition.leader);
+
+            // The node to kill is a partition leader other than node 1, or else node 2.
             *killed = leaders.filter_map(|id| u16::try_from(id.0).ok()).find(|id| *id != 1).unwrap_or(2);
         }
 
@@ -266,6 +271,8 @@ impl<'a> GroupRun<'a> {
             }
         };
 
+        // A line of `None` means that the process has ended. `life` counts the starts of the node, and `own` is a line
+        // that only the demo understands.
         let own = match said {
             Some((Origin::Node(life), line)) => self.on_node_line(life, line.as_deref())?,
             Some((Origin::Member(member), Some(line))) => self.on_member_line(member, line),
@@ -312,6 +319,8 @@ impl<'a> GroupRun<'a> {
         let alive = self.members.contains_key(&member) || self.leaving.contains_key(&member);
         let before = self.view.records();
 
+        // A member prints `late` with latencies, `read` with its positions, `has` with assigned partitions, and `gone`
+        // with revoked ones.
         match word {
             "late" => self.latencies.add_all(rest),
             "read" => places.for_each(|(partition, next)| self.view.read(member, partition, next, now)),
@@ -378,6 +387,7 @@ impl<'a> GroupRun<'a> {
         Ok(())
     }
 
+    /// Carries out one step of the script.
     fn run_step(&mut self, step: &Step) -> Result<()> {
         match step {
             Step::Join(members) => {
@@ -400,6 +410,8 @@ impl<'a> GroupRun<'a> {
                 self.print_progress(format_args!("kill -9: the node"));
                 self.killed.push("the node".to_owned());
                 self.node_killed = Some(self.start.elapsed());
+
+                // Dropping the process kills it.
                 self.node = None;
                 self.start_node()
             }

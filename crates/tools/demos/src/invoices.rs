@@ -82,7 +82,9 @@ pub(super) fn work(member_arguments: &[String]) -> Result<Box<dyn Work>> {
     }
 }
 
+/// Runs the demo, and returns whether the database has each invoice exactly once.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    // The number is the default rate, in records per second.
     let common = Common::read(arguments, host, 10_000)?;
     let (seed, counters) = (common.seed, count(arguments, "counters", 2000)?);
     let per_counter = count(arguments, "invoices", 50)?;

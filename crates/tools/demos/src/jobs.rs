@@ -96,7 +96,9 @@ impl Workers {
     }
 }
 
+/// Runs the demo, and returns whether the ledger of the jobs' outcomes is right.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    // The defaults are three nodes and 1000 jobs per second.
     let common = Common::read(&arguments.or("nodes", "3"), host, 1000)?;
     let total = u64::from(count(arguments, "jobs", 10_000)?);
     let size = count(arguments, "workers", 20)?;
@@ -168,6 +170,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
             console.error(format_args!("WRONG: {fault}"));
         }
     }
+
+    // With `--keep`, this waits for Ctrl-C.
     watch.hold(console).await;
     Ok(verdict.is_ok())
 }

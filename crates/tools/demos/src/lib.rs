@@ -199,6 +199,8 @@ pub fn run(arguments: &[String], start_cluster: StartCluster, start_console: Sta
     code
 }
 
+/// Runs the demo that the first argument names, and returns whether its results were right. `MEMBER` as the first
+/// argument runs one of a demo's child processes instead.
 fn run_demo(
     arguments: &[String],
     start_cluster: StartCluster,

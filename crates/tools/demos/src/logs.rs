@@ -89,6 +89,7 @@ fn read_lake(folder: &Path) -> std::result::Result<[Log; 3], String> {
     Ok(logs)
 }
 
+/// Runs the demo, and returns whether the lake has each line once and in order.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let lines = count(arguments, "lines", 50_000)?.min(u32::MAX / 2).next_multiple_of(OBJECT_LINES);
     let rate = count(arguments, "rate", 10_000)?;
@@ -96,6 +97,7 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     let (input, lake) = (folder.path().join("logs"), folder.path().join("lake"));
     fs::create_dir(&input).map_err(setup_error)?;
 
+    // The `true` turns on exactly-once support for source connectors.
     let mut cluster =
         ConnectCluster::launch(folder.path(), arguments.has("quiet"), (lines, "lines"), true, console)
             .await?;
@@ -119,6 +121,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
         while batch * BATCH > OBJECT_LINES && !objects.exists() && begin.elapsed() < 2 * TIMEOUT {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+
+        // `advance` shows the progress, and makes the kills that are due.
         cluster.advance(batch * BATCH)?;
         tokio::time::sleep(Duration::from_secs_f64(f64::from(BATCH) / f64::from(rate))).await;
     }
@@ -154,6 +158,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     };
 
     let is_right = cluster.conclude(result);
+
+    // With `--keep`, this waits for Ctrl-C.
     watch.hold(cluster.console).await;
     Ok(is_right)
 }

@@ -87,6 +87,8 @@ pub(super) fn run(work: fn(&[String]) -> Result<Box<dyn Work>>, arguments: &[Str
     block_on(consume(server, topic, protocol, work))
 }
 
+/// Passes the topic's records to `work`, and reports to the driver, until standard input ends. The group has the name
+/// of the topic.
 async fn consume(server: &str, topic: &str, protocol: &str, work: Shared) -> Result<()> {
     let mut options = Consumer::builder(server)
         .client_id("demo")

@@ -49,7 +49,9 @@ pub(super) fn work(member_arguments: &[String]) -> Result<Box<dyn Work>> {
     }
 }
 
+/// Runs the demo, and returns whether the alerts are the expected ones and the topic has all readings.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    // The number is the default rate, in records per second.
     let common = Common::read(arguments, host, 25_000)?;
     let population = Arc::new(Population::new(common.seed, count(arguments, "meters", 50_000)?));
     let rounds = count(arguments, "readings", 5)?;

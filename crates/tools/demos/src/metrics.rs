@@ -70,6 +70,7 @@ fn stored(file: &Path) -> rusqlite::Result<BTreeMap<i64, Rollup>> {
     Ok(rollups)
 }
 
+/// Runs the demo, and returns whether enough scrapes arrived, each with the values that were served.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let (hosts, wanted) = (count(arguments, "hosts", 500)?, count(arguments, "scrapes", 40)?.max(4));
     let (seed, folder) = (arguments.parsed("seed")?.unwrap_or(2000), directory()?);
@@ -83,6 +84,7 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
         (format!("http://{}/metrics", listener.local_addr().map_err(setup_error)?), served.clone());
     std::thread::spawn(move || serve(&listener, &scrapes, seed, hosts));
 
+    // The `true` turns on exactly-once support for source connectors.
     let mut cluster =
         ConnectCluster::launch(folder.path(), arguments.has("quiet"), (wanted, "scrapes"), true, console)
             .await?;
@@ -104,10 +106,14 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
         (BTreeMap::new(), 0, 0, Instant::now());
     while done < wanted && last_progress.elapsed() < 2 * TIMEOUT {
         tokio::time::sleep(Duration::from_millis(100)).await;
+
+        // A failed read of the database keeps the previous rollups.
         rollups = stored(&file).unwrap_or(rollups);
         if let Some((scrape, _)) = rollups.range(last_counted + 1..).next() {
             let kills = cluster.killed.len();
             (done, last_counted, last_progress) = (done + 1, *scrape, Instant::now());
+
+            // `advance` shows the progress, and makes the kills that are due.
             cluster.advance(done)?;
             if cluster.killed.len() > kills {
                 last_counted = served.load(Ordering::Relaxed).into();
@@ -124,6 +130,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
         None if done < wanted => Err(format!("only {done} of {wanted} scrapes arrived")),
         None => Ok(format!("The table has {} scrapes of {hosts} series, each whole and with the values that were served.", rollups.len())),
     });
+
+    // With `--keep`, this waits for Ctrl-C.
     watch.hold(cluster.console).await;
     Ok(is_right)
 }

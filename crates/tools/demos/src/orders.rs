@@ -89,6 +89,7 @@ impl Clerks {
 
 /// Runs the demo, and returns whether the rebuilt orders are right.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    // The number is the default rate, in records per second.
     let common = Common::read(arguments, host, 1500)?;
     let orders = u64::from(count(arguments, "orders", 10_000)?);
     let kills: u64 = arguments.parsed("kills")?.unwrap_or(20);
@@ -146,6 +147,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     ));
 
     let right = verify(&server, seed, orders, done, console).await?;
+
+    // With `--keep`, this waits for Ctrl-C.
     watch.hold(console).await;
     Ok(right)
 }

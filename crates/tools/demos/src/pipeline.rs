@@ -34,6 +34,7 @@ pub(super) const FLAGS: Flags = Flags::of(&[
 /// Rows that the driver writes at once.
 const BATCH: u32 = 100;
 
+/// Runs the demo, and returns whether both tables are equal at the end.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
     let (rows, rate) = (count(arguments, "rows", 20_000)?, count(arguments, "rate", 4000)?);
     let seed = arguments.parsed("seed")?.unwrap_or(2000);
@@ -44,6 +45,7 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     let mut table = Table::create(&source, seed)?;
     Table::prepare(&copy)?;
 
+    // The `false` leaves exactly-once support off. The sink upserts, so a repeated row does no harm.
     let mut cluster =
         ConnectCluster::launch(temporary.path(), arguments.has("quiet"), (rows, "rows"), false, console)
             .await?;
@@ -85,6 +87,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
         let batch = BATCH.min(rows - written);
         table.write(written, batch)?;
         written += batch;
+
+        // `advance` shows the progress, and makes the kills that are due.
         cluster.advance(written)?;
         let due = begin + Duration::from_secs_f64(f64::from(written) / f64::from(rate));
         tokio::time::sleep_until(due.into()).await;
@@ -121,6 +125,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     if arguments.get("databases").is_some() {
         cluster.console.line(format_args!("They are in {} and {}.", source.display(), copy.display()));
     }
+
+    // With `--keep`, this waits for Ctrl-C.
     watch.hold(cluster.console).await;
     Ok(is_right)
 }

@@ -54,7 +54,9 @@ pub(super) fn work(_arguments: &[String]) -> Result<Box<dyn Work>> {
     Ok(Box::new(Table::default()))
 }
 
+/// Runs the demo, and returns whether the last position of each driver is served and the topic has all records.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    // The number is the default rate, in records per second.
     let common = Common::read(arguments, host, 30_000)?;
     let (drivers, rounds) = (count(arguments, "drivers", 100_000)?, count(arguments, "places", 3)?);
     let queries = u64::from(count(arguments, "queries", 1000)?);
@@ -177,10 +179,13 @@ async fn verify(seed: u64, drivers: u32, rounds: u32, run: &mut GroupRun<'_>) ->
     };
 
     for driver in 0..drivers {
+        // `ask` returns false while no member serves the partition.
         while !run.ask(partition_of(driver), &format!("last {driver}")) {
             on_line(run.next_event().await?);
         }
     }
+
+    // `on_line(None)` only returns the count.
     while on_line(None) < drivers {
         on_line(run.next_event().await?);
     }

@@ -89,7 +89,9 @@ fn alerts_of(topic: &str) -> String {
     format!("{topic}-alerts")
 }
 
+/// Runs the demo, and returns whether the alerts are the expected ones.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    // The number is the default rate, in records per second.
     let common = Common::read(arguments, host, 20_000)?;
     let (users, activities) = (count(arguments, "users", 2000)?, count(arguments, "activities", 200_000)?);
     // Event time covers the last ten minutes, aligned to a window, so that a seed always gives the same
@@ -138,6 +140,9 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
         }
 
         processes.kill_if_due(sent.load(Ordering::Relaxed), crowd.activities)?;
+
+        // The run is over once all activities are sent, the application has committed them all, and every alert has
+        // been read.
         if sent_in.is_some()
             && processes.is_settled().await?
             && alerts.lag(&alerts.assignment()[0]) == Some(0)
@@ -156,6 +161,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     processes.console.line(format_args!("Latency from activity to alert, overall: {}.", latencies.summary()));
     processes.console.line(format_args!("Killed: {}.", processes.killed.join(" and ")));
     let right = verify(&found, &crowd.expected(), processes.console);
+
+    // With `--keep`, this waits for Ctrl-C.
     watch.hold(processes.console).await;
     processes.close().await?;
     Ok(right)
@@ -197,6 +204,7 @@ struct Processes<'a> {
 }
 
 impl<'a> Processes<'a> {
+    /// Starts a node unless a cluster was given, creates the topics, and starts the instances of the application.
     async fn open(common: &Common, directory: &'a Path, console: &'a mut Console) -> Result<Self> {
         // The processes' output is discarded, because liveness is judged by their progress.
         let (line_sender, mut lines) = unbounded_channel::<OutputLine>();
@@ -214,6 +222,8 @@ impl<'a> Processes<'a> {
         for created in admin.create_topics(&topics, false).await? {
             created?;
         }
+
+        // This consumer never subscribes. It only looks up the offsets of the application's group.
         let offsets = Consumer::builder(&server).group_id(topic.as_str()).auto_commit(false).build().await?;
 
         let mut processes = Self {

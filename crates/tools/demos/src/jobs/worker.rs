@@ -24,6 +24,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     block_on(work(server))
 }
 
+/// Takes jobs until the process is killed. An invalid job is rejected, a failing one is released each time, and a
+/// flaky one only at its first delivery.
 async fn work(server: &str) -> Result<()> {
     let mut consumer = ShareConsumer::builder(server, GROUP)
         .acknowledgement_mode(AcknowledgementMode::Explicit)

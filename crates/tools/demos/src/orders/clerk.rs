@@ -44,6 +44,8 @@ pub(in super::super) fn run(arguments: &[String]) -> Result<()> {
     })
 }
 
+/// Turns the commands of one topic into the events of another, until an error ends it. `name` makes the clerk's
+/// transactional id unique.
 async fn work(
     server: &str,
     commands: &str,
@@ -110,6 +112,8 @@ async fn decide(
         let partition = record.partition.0;
         let id = record.key.as_deref().and_then(|key| std::str::from_utf8(key).ok()?.parse().ok());
         let command = record.value.as_deref().and_then(Command::from_json);
+
+        // A record that is no command is skipped, and its offset is committed with the others.
         let (Some(id), Some(command)) = (id, command) else { continue };
         let order = draft.entry((partition, id)).or_insert_with(|| {
             known.lock().get(&partition).and_then(|orders| orders.get(&id).copied()).unwrap_or_default()

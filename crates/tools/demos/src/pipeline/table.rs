@@ -66,6 +66,7 @@ impl Table {
         self.try_write(first, count).map_err(refused)
     }
 
+    /// Inserts `count` rows with the ids from `first` on, and updates some of the rows so far, in one transaction.
     fn try_write(&mut self, first: u32, count: u32) -> rusqlite::Result<()> {
         let (seed, now) = (self.seed, now_ms());
         let transaction = self.connection.transaction()?;
@@ -73,6 +74,7 @@ impl Table {
             let mut insert =
                 transaction.prepare("INSERT INTO orders VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)")?;
             for id in first..first + count {
+                // Each `purpose` gives another pseudo-random number for the same row.
                 let draw = |purpose: u64| mix(seed, id.into(), purpose);
                 let cents = (draw(1) % 10_000_000) as i64;
                 let names = ["Zoë", "Åsa \"the\" 1st", "O'Neil", "李雷", "x|y\\z\n"];

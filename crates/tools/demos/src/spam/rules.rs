@@ -45,6 +45,8 @@ impl Seen {
     }
 }
 
+/// Builds the three rules, which read the topic `activities` and write the topic `alerts`. An alert's key names the
+/// rule and its subject, and its value is the time at which the deciding activity was sent.
 pub(super) fn topology(activities: &str, alerts: &str) -> streams::Result<Topology> {
     let builder = StreamsBuilder::new();
     let activities = builder.stream::<String, Activity>(activities);
