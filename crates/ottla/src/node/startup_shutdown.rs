@@ -104,6 +104,8 @@ impl Node {
         let clock = SystemClock::start();
         let config = settings.config;
         let is_single_node = settings.is_single_node;
+
+        // The budget divides the limit on open files among log files, broker connections and controller connections.
         let budget = Budget::claim();
         let network = start_network_threads(&config)?;
         let runtime = network.runtime();
@@ -113,7 +115,8 @@ impl Node {
         let security = runtime.block_on(NodeSecurity::load(&config, clock))?;
         let bound = listeners::bind_all(&config)?;
 
-        // Open the logs, and start the threads that move replicas between directories and follow the cluster's metadata.
+        // Open the logs, and start the threads that move replicas between directories and follow the cluster's
+        // metadata. The machine is the environment in which the broker and the controller run.
         let mut machine = create_machine(&config, &network, budget, &security, clock);
         let node::Node { broker, dirs, metadata } =
             open_storage(&config, is_single_node, &bound, &mut machine, runtime)?;
@@ -129,13 +132,15 @@ impl Node {
         service.listen(&network, controllers);
         let watchdog = service.start_watchdog(&dirs, runtime).map_err(spawn_error)?;
 
-        // Join the cluster. That may take indefinitely, so a signal must be able to end the wait.
+        // Join the cluster. That may take indefinitely, so a signal must be able to end the wait. The relay replicates
+        // through the object store.
         let mut signals = stop_signals(settings.handles_signals)?;
         start_relay(&mut machine, &broker, clock)?;
         runtime.block_on(until_served(served, &mut signals))?;
         apply_dynamic_security(&security, &broker, runtime);
 
-        // Start the upkeep of the logs.
+        // Start the upkeep of the logs: compaction, and the background scrub. `remote` has the threads of tiered
+        // storage.
         let Machine { cleaner_waker, groups, transactions, shares, mut remote, relay, shards, .. } = machine;
         let (cleaner, cleaner_metrics) = start_cleaner(cleaner_waker, &broker, &dirs, clock)?;
         let scrubber = ScrubberThread::start(broker.clone(), clock).map_err(spawn_error)?;
@@ -401,6 +406,7 @@ fn start_cleaner(
 }
 
 /// Describes the node to its services: how they and their users reach the cluster, and who may log in to them.
+/// `clients` has the node's listeners for clients, and `address` is that of the first.
 fn service_context(
     config: &NodeConfig,
     is_single_node: bool,
@@ -411,12 +417,16 @@ fn service_context(
 ) -> Result<Context, StartError> {
     let listener_named = |name: &str| clients.iter().find(|bound| bound.context.name == name);
     let mut context = Context::new(address, &config.log_dirs.join(","), is_single_node);
+
+    // A node without client listeners is only a controller, and has no broker.
     context.broker = (!clients.is_empty()).then_some(config.node_id);
 
     // The services' HTTP ports have the users and the certificate of the node.
     context.user_host = security.http_users(broker);
     context.users = context.user_host.clone().map(|users| users as _);
     context.https = security.https_settings();
+
+    // `endpoint` returns the advertised host and port, of which only the host is needed.
     let https_listener = security.listeners_with_https_certificate().into_iter().find_map(listener_named);
     context.https_host = https_listener.map(|bound| bound.endpoint(&config.host_name).0);
 
@@ -507,6 +517,9 @@ impl Serving {
         security: Arc<NodeSecurity>,
     ) -> Self {
         let config = broker.config();
+
+        // The protected listener is exempt from the node's `max.connections`, so that clients cannot lock other
+        // brokers out. That is the inter-broker listener, if the broker has others too.
         let protected = (node.broker_listeners().count() > 1).then(|| node.inter_broker_listener.clone());
         let limits = connection_limits(&config, &broker.layers(), protected.clone());
         let (connections, controller_connections) =
@@ -572,7 +585,8 @@ impl Serving {
         watchdog::start(watchdog, client_sockets.clone(), runtime.handle().clone(), *clock)
     }
 
-    /// Starts the health and metrics endpoints.
+    /// Marks the node as ready, and starts the health and metrics endpoints. `settings` has the `ottla.http.` settings
+    /// without that prefix. A configured address that cannot be bound is an error, but a taken default address is not.
     fn start_http(
         &self,
         runtime: &Runtime,
@@ -601,6 +615,9 @@ impl Serving {
         if let Some(name) = settings.keys().find(|name| !Access::is_setting(name)) {
             return Err(SettingsError::UnknownHttpSetting(name.clone()).into());
         }
+
+        // On the default address, which is loopback, requests under other machines' host names are refused, to prevent
+        // DNS rebinding.
         let access = context.access(security::Settings::new(settings), &ClientOptions::new("").into());
         let mut access = access
             .map_err(|source| SettingsError::Rejected {

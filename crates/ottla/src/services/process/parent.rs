@@ -73,7 +73,7 @@ impl ChildProcess {
     }
 
     /// Runs one process of the service to its end, and returns why it ended. Returns `None` if that was because its
-    /// state is stale.
+    /// state is stale: a topic that holds the state was replaced or truncated.
     fn run_once(
         &mut self,
         service: &dyn Service,
@@ -100,7 +100,9 @@ impl ChildProcess {
         let failure = failure.ok_or_else(|| io::Error::other("its supervisor panicked"))??;
         let failure = failure.unwrap_or_else(|| self.explain(status));
 
-        // The failure's own text reaches all users of the service, so it does not name the work.
+        // The culprit is the stored work, such as a query, that the evidence blames for the failure. Work that is
+        // blamed too often is suspended, and then no longer run. `failure.1` is the failure's text, which reaches all
+        // users of the service, so it does not name the work.
         if let Some(work) = evidence.culprit {
             let is_suspended = self.suspensions.blame(&work, &failure.1, std::time::Instant::now());
             tracing::error!(service = self.name, work, is_suspended, "stored work has ended its service");
@@ -134,6 +136,9 @@ impl ChildProcess {
 
     /// Supervises the child with process id `id` until it exits or must be killed. Returns the failure, or `None` if
     /// only the exit status can explain the end.
+    ///
+    /// `socket` carries orders to the child and its reports back. On `events`, the child's threads say which stored
+    /// work they run. `evidence` collects that, to find the work that is to blame for a failure.
     async fn watch(
         &mut self,
         id: u32,
@@ -147,6 +152,8 @@ impl ChildProcess {
         let events = tokio::net::UnixDatagram::from_std(events)?;
         let (reader, writer) = tokio::net::UnixStream::from_std(socket)?.into_split();
 
+        // `sample` measures the child's memory, and returns its allowance: how much it uses and may use. `current`
+        // builds the settings that can change, with the key stores only if they differ from `sent_stores`.
         let (monitor, index) = (self.context.monitor.clone(), self.index);
         let sample = || monitor.record_memory(index, memory_of(id).unwrap_or(0));
         let mut sent_stores = None;
@@ -187,12 +194,18 @@ impl ChildProcess {
 
                     users.iter_mut().for_each(UserServer::send_changed_acls);
                     let allowance = sample();
+
+                    // Memory taken while the child uses less than half of its allowance is no evidence against any
+                    // work.
                     evidence.update(allowance.used < allowance.bytes / 2);
                     let _ = orders.send(Order::Ping(current(&allowance, &mut sent_stores)));
                 }
 
                 () = sleep_until(next_sample) => {
                     let allowance = sample();
+
+                    // `must_end` means that the services exceed their common limit, and this one is the furthest above
+                    // its share.
                     if allowance.must_end {
                         evidence.explain_growth();
                         return Ok(Some(self.over_limit()));
@@ -206,6 +219,8 @@ impl ChildProcess {
                 }
 
                 _ = limited.read_until(b'\n', &mut line) => {
+                    // A line without its end means that the child has closed the socket, or that the report is too
+                    // long. `reported` has the failure that the child last reported, if any.
                     if !line.ends_with(b"\n") {
                         return Ok(reported);
                     }
