@@ -258,6 +258,8 @@ impl Activity {
         let table = self.0.lock();
         let describe = |(origin, client_id, row): (&Origin, &String, &Row)| {
             let rates = row.samples.rates(row.counters.totals(), table.seconds(now));
+
+            // A client without recent activity has no rates. It is listed with rates of zero while it is connected.
             let rates = rates.or((row.connections() > 0).then(Default::default))?;
             let [bytes_in, bytes_out, requests, errors, throttle_ms, producer_ids] = rates;
             Some(ActiveClient {

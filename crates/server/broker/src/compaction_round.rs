@@ -80,6 +80,8 @@ impl<F: FnMut()> Cleaning<'_, F> {
             offset = reader.segment_range(offset).end.max(offset.next());
         }
 
+        // A log's first round persists a checkpoint before it changes anything, so that recovery knows of the
+        // compaction.
         if plan.is_first {
             self.write_first_dirty()?;
         }

@@ -219,6 +219,8 @@ impl<M: Logged> Coordinators<M> {
         self.due.first().map(|(at, _)| *at)
     }
 
+    /// Handles one event. An election adds the job that loads its partition to `loads`, for the caller to run. The
+    /// partitions that may have changed are noted in `touched`.
     fn handle(&mut self, event: Event<M>, now: Now, loads: &mut Vec<LoadJob<M>>) {
         match event {
             Event::Elected(election) => {
@@ -234,6 +236,8 @@ impl<M: Logged> Coordinators<M> {
                     self.partitions.get_mut(&partition).filter(|coordinator| coordinator.epoch() == epoch)
                 {
                     coordinator.loaded(loaded, self.settings.write_timeout_ms, now);
+
+                    // The partition could not take the latest broadcast while it was loading, so it gets that now.
                     if let Some(last_broadcast) = &self.last_broadcast {
                         coordinator.submit(last_broadcast(), Box::new(|_| {}), now);
                     }

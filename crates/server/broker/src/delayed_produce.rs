@@ -278,6 +278,9 @@ impl ProducePart {
         if let Some((traffic, ..)) = &self.traffic {
             traffic.batches_refused.fetch_add(1, Relaxed);
         }
+
+        // The refusal of an idempotent batch is remembered for a while, so that the producer's later batches in flight
+        // get the same retriable error. Schema validation can hold those batches, so the refusal then lasts longer.
         if let Some((producer, sequence)) = self.sequenced
             && let Some(key) = self.producer_partition(producer)
         {

@@ -70,7 +70,8 @@ enum Attempt {
 }
 
 impl OpenTable {
-    /// Applies a request to its session's table, or to the one that the connection has kept.
+    /// Applies a request to its session's table, or to `kept`, the table of the connection's last fetch without a
+    /// session. `by_id` says whether the request identifies topics by id.
     ///
     /// # Errors
     /// Those of [`replication::fetch_session::FetchSessions::check_out`].
@@ -82,6 +83,7 @@ impl OpenTable {
         kept: &mut Option<Box<FetchTable>>,
         now: Now,
     ) -> Result<Self, ErrorCode> {
+        // A consumer's session cannot evict a privileged one that is in use.
         let privileged = fetcher.is_follower();
         let session =
             SessionRequest { id: request.session_id, epoch: request.session_epoch, by_id, privileged };
@@ -98,6 +100,8 @@ impl OpenTable {
         let mut table = broker.check_out_fetch_session(session, now)?;
         table.begin(fetcher, broker.metadata_generation());
         table.update(&request.topics, &request.forgotten_topics_data, by_id, privileged);
+
+        // A session that has no partitions left is closed. Session id 0 tells the client that it has no session.
         if table.count() == 0 {
             broker.close_fetch_session(session.id);
             return Ok(Self { table, session_id: 0, is_incremental: false });
@@ -173,11 +177,14 @@ impl Fetch {
         let mut reads = reader.read(&mut self.open.table, &mut connection.ops);
         connection.ops.submit();
 
+        // A read is delayed if it waits for tiered storage.
         if reads.is_delayed && attempt == Attempt::First {
             // As in Kafka, a remote read has its own timeout.
             self.deadline = now.mono.plus_ms(broker.config().remote_fetch_max_wait_ms.into());
         }
         let is_expired = self.deadline <= now.mono;
+
+        // Remote reads that keep failing become errors only at the deadline of a parked fetch.
         if is_expired && attempt == Attempt::Later {
             self.fail_delayed(&mut reads);
         }
@@ -186,6 +193,8 @@ impl Fetch {
             return self.respond(reads, broker, replies, connection, now);
         }
 
+        // The partitions that need no further read are settled. The connection is woken once the logs have grown by
+        // the missing bytes.
         self.open.table.settle(self.open.is_incremental);
         let missing = self.min_bytes.saturating_sub(reads.bytes).max(1);
         self.open.table.changes().wait(&connection.waker, missing as u64);
@@ -215,6 +224,7 @@ impl Fetch {
         }
     }
 
+    /// Sends the response with `reads`, and gives the table back to its session or to the connection.
     fn respond(
         mut self,
         mut reads: FetchReads,

@@ -470,7 +470,8 @@ pub(crate) fn notices(broker: &Broker, now: Now) -> Vec<String> {
         .collect()
 }
 
-/// Returns the conditions that need attention, but do not affect readiness. This needs no I/O.
+/// Returns the conditions that need attention, but do not affect readiness. This needs no I/O. The *relay* is the
+/// replication through the object store.
 fn warnings(broker: &Broker, now: Now) -> Vec<Finding> {
     let mut warnings = Vec::new();
     let mut add = |code, cause: String| warnings.push(broker_finding(broker.node(), code, cause));

@@ -40,7 +40,8 @@ pub(crate) fn node_of_client_id(client_id: &str) -> Option<NodeId> {
     client_id.strip_prefix(CLIENT_ID_PREFIX)?.parse().ok().map(NodeId)
 }
 
-/// Appends a batch with `acks=all` on the broker's own behalf, locally or on the partition's leader.
+/// Appends a batch with `acks=all` on the broker's own behalf, locally or on the partition's leader. `on_written` gets
+/// the result's error code, or LEADER_NOT_AVAILABLE if the leader does not respond.
 pub(crate) fn produce(
     broker: &Broker,
     (id, name): (TopicId, String),

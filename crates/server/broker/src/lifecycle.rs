@@ -299,6 +299,8 @@ impl Lifecycle {
 
     /// Handles DUPLICATE_BROKER_REGISTRATION: a killed process stays registered until its session expires.
     fn on_duplicate_registration(&mut self, now: Now) -> Result<(), String> {
+        // A predecessor is a previous process of this broker that is proven to have exited, so its session can be
+        // ended at once.
         if let Some(epoch) = self.predecessor {
             self.state = LifecycleState::EndingPreviousSession(epoch);
             return Ok(());
@@ -330,6 +332,7 @@ impl Lifecycle {
         Ok(())
     }
 
+    /// Handles a heartbeat's response: notes whether the broker may serve or stop, and schedules the next heartbeat.
     fn on_heartbeat(&mut self, response: &BrokerHeartbeatResponse, now: Now) {
         if let LifecycleState::EndingPreviousSession(_) = self.state {
             // The previous session is ended only once. Kafka's controller fences the predecessor, but would renew its
@@ -380,6 +383,8 @@ impl Lifecycle {
         i64::from(self.broker.config().broker_heartbeat_interval_ms)
     }
 
+    /// Builds the next heartbeat for the registration with this `epoch`, and remembers which controller and which
+    /// directory report it is for.
     fn heartbeat(&mut self, epoch: BrokerEpoch) -> BrokerHeartbeatRequest {
         self.controller = self.broker.controller().active();
         let report = self.directory_report();
@@ -392,6 +397,9 @@ impl Lifecycle {
         let image = self.broker.image();
         // Metadata from before this registration describes the previous process, so nothing is reported from it.
         let is_current = image.broker(self.broker.node()).is_some_and(|own| own.epoch == epoch);
+
+        // `leaderless` describes this broker's logs of partitions without a leader, so that the controller can elect
+        // the best replica.
         let leaderless = if is_current { self.leaderless.report(&self.broker, &image) } else { Vec::new() };
 
         let stalls = self.broker.log_dirs().into_iter().map(|dir| dir.stall_ms());

@@ -197,8 +197,8 @@ impl ReplicaMove {
         *self.outcome_slot().get_or_insert(Outcome::Cancelled)
     }
 
-    /// Runs one step on the calling thread: copies at most `max_bytes`, and advances to the next phase if the
-    /// copy has caught up.
+    /// Runs one step on the calling thread: copies at most `max_bytes`, and advances to the next phase if the copy has
+    /// caught up. `Waits(None)` means that only a wake-up, and no time, can bring more work.
     pub fn turn(self: &Arc<Self>, broker: &Broker, max_bytes: usize, now: Now) -> MoveStep {
         let mut copying = self.copying();
         if self.outcome().is_some() {
@@ -215,7 +215,8 @@ impl ReplicaMove {
         if matches!(copying.phase, Phase::Assigning | Phase::Swapping) {
             return MoveStep::Waits(None);
         }
-        // A replica under repair is not moved, because reporting its new directory would make it electable.
+        // The move waits while the target has no space; `false` denies it the reserve for internal topics. A replica
+        // under repair is not moved either, because reporting its new directory would make it electable.
         if !self.target.admits(max_bytes, false) || self.handle.shared.repair() != Repair::Intact {
             return MoveStep::Waits(Some(now.mono.plus_ms(dir_assignments::RETRY_MS)));
         }

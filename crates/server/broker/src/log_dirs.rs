@@ -105,6 +105,8 @@ impl LogDirs {
         format(&mut dirs)?;
         let cluster_id = check_all(&dirs, config)?;
 
+        // A separate metadata directory is the last of `dirs`. `previous` identifies the broker's previous process if
+        // the other directories have all its writes, and is otherwise unknown.
         let log_dirs = &dirs[..dirs.len() - usize::from(has_separate_metadata_dir)];
         let previous = previous_incarnation(log_dirs, !failed.is_empty());
 
@@ -277,7 +279,8 @@ impl LogDirs {
         }
     }
 
-    /// Closes every log, and writes the clean shutdown marker in each directory that had no error.
+    /// Closes every log, and writes the clean shutdown marker, with the broker's `epoch`, in each directory that had
+    /// no error.
     ///
     /// # Errors
     /// The error of the first directory without a marker. Its logs are recovered at the next startup.
@@ -303,6 +306,7 @@ impl LogDirs {
             }
         }
 
+        // The inventory records what each log must have at the next startup. A failure is reported to its directory.
         if let Some(audit) = &self.audit
             && let Err(error) = audit.inventory.sync()
         {
@@ -387,7 +391,8 @@ fn check_all(dirs: &[LogDir], config: &NodeConfig) -> Result<String, String> {
         .ok_or_else(|| "no directory of log.dirs can be used".to_owned())
 }
 
-/// Opens the logs of one directory. An error that concerns a single log comes with its name.
+/// Opens the logs of one directory on `threads` threads. An error comes with a prefix for its message: the log's name,
+/// or nothing if it concerns the whole directory.
 fn open_dir(
     dir: &mut LogDir,
     workers: &impl Workers,
@@ -396,6 +401,8 @@ fn open_dir(
     now: Now,
 ) -> Result<Found, (String, storage::Error)> {
     let of_dir = |error| (String::new(), error);
+
+    // `begin` removes the clean shutdown marker and replays the journal, which must precede the opening of any log.
     dir.begin().map_err(of_dir)?;
     let mut found = Found::default();
     let mut current = Vec::new();
@@ -404,6 +411,8 @@ fn open_dir(
             DirKind::Current => current.push(partition),
             DirKind::Deleted => dir.remove(&partition.path).map_err(of_dir)?,
             DirKind::Future => found.futures.push(partition),
+
+            // A stray log is not assigned to this broker, and is left for an operator.
             DirKind::Stray => {}
         }
     }
@@ -429,6 +438,9 @@ fn open_dir(
     for log in opened {
         found.logs.push(log?);
     }
+
+    // This records that all logs are recovered, so that the next startup can skip a full recovery if only the process
+    // crashes.
     dir.opened().map_err(of_dir)?;
     Ok(found)
 }

@@ -116,7 +116,8 @@ impl OffsetQuery {
         self.is_consumer && self.ends.high_watermark < shared.epoch_start().unwrap_or(self.ends.log_end)
     }
 
-    /// Looks the offset up in the local log.
+    /// Looks the offset up in the local log. `None` means that no offset matches. An offset that was not found by its
+    /// time has timestamp -1.
     pub(crate) fn local(&self) -> LookupResult {
         let (handle, ends, reader) = (&self.handle, self.ends, self.handle.shared.reader());
         let with_epoch = |offset: Offset| TimestampOffset {

@@ -207,7 +207,7 @@ pub struct PartitionShared {
 }
 
 impl PartitionShared {
-    /// Creates the shared state of a partition.
+    /// Creates the shared state of a partition. In the atomic fields, -1 and the maximum value stand for "none".
     pub fn new(
         topic_id: TopicId,
         topic: Arc<str>,

@@ -202,9 +202,13 @@ impl ReplicaManager {
         now: Now,
         write_checkpoints: impl Fn(&Broker),
     ) {
+        // `is_published` is false only in the first update since startup.
         if !self.is_published {
             self.has_new_dir = self.dirs.iter().any(|dir| self.is_unused(dir, &image));
         }
+
+        // This process counts as registered once the metadata has its incarnation id, or if it has none and never
+        // registers.
         let own = image.broker(self.broker.node());
         let is_registered =
             self.incarnation.is_none_or(|id| own.is_some_and(|broker| broker.incarnation_id == id));
@@ -289,6 +293,7 @@ impl ReplicaManager {
         self.rewrite_stale_checkpoints(write_checkpoints);
         self.create(to_create, now);
 
+        // `review` advances each replica's repair state, and reports its directory to the controller if necessary.
         for (id, index) in assigned {
             if let Some(handle) = self.broker.hosted(id, index) {
                 self.review(image, &handle);
@@ -462,11 +467,15 @@ impl ReplicaManager {
             tracing::warn!(partition = %name, directory = %assigned, "not creating the log: it may exist in an offline directory");
             return None;
         };
+
+        // If the only copy is in a directory that was removed from `log.dirs`, no empty log is created in its place.
         if !self.is_new(topic.id, index) && self.awaits_removed_dir(partition, assigned) {
             self.leave_offline(&name, assigned);
             return None;
         }
 
+        // If the assigned disk was replaced, the new log is marked as incomplete. If an interrupted move has left a
+        // future replica, that is promoted instead of creating a log.
         self.check_replaced_disk(&name, assigned);
         if let Some(log) = self.promote(&name, topic.id, dir, now) {
             self.adopt_existing(log, NewPartition { topic, index, dir, config });
@@ -553,6 +562,7 @@ impl ReplicaManager {
             shared.durable_topics.get_or_init(|| self.broker.durable_topics.clone());
         }
 
+        // The logs that the first update adopts are passed as found at startup.
         self.repairs.adopt(&shared, !self.is_published);
         let (config, alter_partition_manager) = (config.log, self.alter_partition_manager.clone());
         let adopt =

@@ -88,6 +88,8 @@ impl Scrubber {
                 .collect();
             self.passes += 1;
             self.pass_ended = now.mono;
+
+            // Each pass also has the size limit of every directory's quarantine enforced again.
             broker.log_dirs().iter().for_each(|dir| dir.has_quarantined.store(true, Ordering::Release));
         }
 

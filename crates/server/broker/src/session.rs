@@ -79,6 +79,7 @@ struct Arrived {
 impl BrokerSession {
     /// Creates the session of a new connection. `waker` makes the runtime poll it again.
     pub fn new(broker: Arc<Broker>, connection: ConnectionContext, waker: Waker) -> Self {
+        // A connection starts as the anonymous user. `false` forbids it to manage delegation tokens.
         let caller =
             broker.access().caller(Principal::anonymous(), connection.peer, &connection.listener.name, false);
         let mut activity = ConnectionActivity::new(broker.activity(), &caller);
@@ -246,6 +247,9 @@ impl BrokerSession {
         };
 
         self.admit(&header, permission, now)?;
+
+        // A broker is withdrawn if one of its log directories hangs. It then serves only requests that describe
+        // something.
         if self.broker.is_withdrawn()
             && !self.connection.listener.is_controller
             && !only_describes(header.api_key)
@@ -258,6 +262,8 @@ impl BrokerSession {
         self.count_against_quotas(&header, permission, size, now);
         self.is_barrier = header.api_key != ApiKey::PRODUCE;
         self.count_request(&header, size);
+
+        // Wake-ups are suppressed until the next `poll_replies`.
         self.stay_awake();
 
         let call = Call {
@@ -327,8 +333,11 @@ impl Session for BrokerSession {
             && (outstanding == 0 || (!self.is_barrier && outstanding < limit))
     }
 
+    /// Decodes a request's header and starts the request, or defers it until the earlier requests have completed.
     fn on_frame(&mut self, frame: Frame, now: Now) -> Result<(), Close> {
         let mut body = Reader::new(frame.bytes.clone());
+
+        // The reader's budget for the memory of decoded lists is lowered to the limit.
         if let Some(limit) = self.broker.decoded_request_max.get() {
             body.spend(body.allowance().saturating_sub(*limit));
         }

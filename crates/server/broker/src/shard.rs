@@ -347,6 +347,9 @@ impl Shard {
         }
     }
 
+    /// Runs one operation, or defers it if its replica is parked. `touch` has a replica settled at the end of this
+    /// run, and `sweep` applies an operation to all replicas. If the slot has no replica any more, the operation fails
+    /// or is dropped.
     fn handle(&mut self, op: Op, now: Now, effects: &mut Effects) {
         let Some(op) = self.defer_if_parked(op) else { return };
         match op {

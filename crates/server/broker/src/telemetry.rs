@@ -110,6 +110,8 @@ impl Telemetry {
         self.state().effective_subscription(client)
     }
 
+    /// Accepts a client's PushTelemetry, and keeps its `payload` in place of the previous one. `subscription` is the
+    /// subscription id that the client knows, and `is_terminating` marks its last push.
     pub(crate) fn push(
         &self,
         client: &Client<'_>,
@@ -140,6 +142,8 @@ impl Telemetry {
             return Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
         }
 
+        // The client id is cut to 256 bytes. The payload is kept only if the client stays and is subscribed to some
+        // metrics.
         let client_id = client.id[..client.id.floor_char_boundary(256)].into();
         let pushed =
             Pushed { instance: client.instance, client_id, payload: Bytes::copy_from_slice(payload) };

@@ -18,6 +18,8 @@ pub fn log_config(topic: &TopicConfig, broker: &BrokerConfig) -> LogConfig {
         flush_messages: topic.flush_messages,
         flush_ms: topic.flush_ms,
         max_message_bytes: bytes(topic.max_message_bytes),
+
+        // `i32::MAX - 8` is the config's default, and stands for no limit.
         max_decompressed_bytes: Some(topic.max_decompressed_message_bytes)
             .filter(|limit| *limit < i32::MAX - 8),
         message_timestamp_type: match topic.message_timestamp_type {

@@ -119,7 +119,8 @@ impl LoginState {
         }
     }
 
-    /// Processes one SASL message. The error is the cause, for the server log.
+    /// Processes one SASL message. The step has a `login` only once the exchange is complete, and its `lifetime_ms` is
+    /// 0 until then, or if the session never expires. The error is the cause, for the server log.
     pub(crate) fn step(&mut self, message: &[u8], broker: &Broker, now: Now) -> Result<SaslStep, String> {
         let server = self.server();
         let exchange = self.exchange.as_mut().ok_or("no SASL exchange is in progress")?;
@@ -137,7 +138,7 @@ impl LoginState {
         }
 
         // The session ends after the mechanism's configured lifetime or when the credential expires, whichever is
-        // first.
+        // first. A credential that has already expired gives 1 ms, because 0 would mean no limit.
         let configured_ms = server
             .mechanisms
             .iter()

@@ -14,6 +14,7 @@ use transactions::{Reply, TransactionRequest};
 use crate::groups::GroupCoordinators;
 use crate::handler_context::Call;
 
+/// Authorizes the request, and asks the transaction coordinator to add the group's partition of the offsets topic.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AddOffsetsToTxnRequest = call.decode()?;
     let respond = |error_code| AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() };
@@ -35,6 +36,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         // The client's FindCoordinator creates the topic next.
         None => groups::partition_of(&request.group_id, call.broker.config().offsets_topic_num_partitions),
     };
+
+    // `version` is the client's transaction version. With `may_wait`, the request waits while the previous transaction
+    // completes, instead of failing with CONCURRENT_TRANSACTIONS.
     let operation = TransactionRequest::AddPartitions {
         id: request.transactional_id.as_str().into(),
         producer: Producer {
@@ -46,6 +50,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         may_wait: true,
     };
 
+    // `downgrade` replaces an error code by one that the request's version knows.
     let downgrade = call.error_downgrader();
     let on_reply = call.respond_later(move |reply| respond(downgrade(error_code_of(reply))));
     call.broker.transactions().submit(&image, &request.transactional_id, operation, on_reply);

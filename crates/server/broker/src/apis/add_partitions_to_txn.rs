@@ -26,6 +26,7 @@ use crate::handler_context::Call;
 /// The first version that batches several transactions.
 const BATCHES_FROM: i16 = 4;
 
+/// Checks each transaction of the request, submits it to its coordinator, and responds when all have a result.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AddPartitionsToTxnRequest = call.decode()?;
     let is_batch = call.context.header.api_version >= BATCHES_FROM;
@@ -47,6 +48,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let transactions = if is_batch { request.transactions } else { vec![only_transaction(request)] };
     let (image, downgrade) = (call.broker.image(), call.error_downgrader());
     let finish = call.respond_later(move |results| respond(is_batch, results));
+
+    // Each transaction gets one part of the response. A part that is dropped without a result gets `fallback`.
     let fallback =
         |transaction: &AddPartitionsToTxnTransaction| result(transaction, |_| ErrorCode::NOT_COORDINATOR);
     let parts = gather(transactions.iter().map(fallback).collect(), finish);
@@ -66,6 +69,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             continue;
         }
 
+        // `version` is the producer's transaction version. A client that sends this request itself uses version 0.
         let (id, version) =
             (transaction.transactional_id.clone(), if is_batch { TRANSACTION_VERSION_2 } else { 0 });
         let operation = operation_of(&transaction, partitions, version);
@@ -76,6 +80,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                 Ok(Reply::Verified(codes)) => result(&transaction, |position| codes[position]),
                 Ok(_) => result(&transaction, |_| ErrorCode::UNKNOWN_SERVER_ERROR),
             };
+
+            // This tells the requesting broker whether the producer is known to write no topic with
+            // `flush.messages=1`, in which case its committed offsets need no fsync.
             result.writes_ordinary_topics = durable_topics.is_ordinary(ProducerId(transaction.producer_id));
             part.complete(result);
         });

@@ -18,6 +18,7 @@ use security::acl::Operation;
 use crate::handler_context::Call;
 use crate::share::group_state::{ADMIN_TIMEOUT_MS, Outcomes, ShareGroup};
 
+/// Prepares the reset at the group's coordinator, and then stores the new start offsets at the share coordinators.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: AlterShareGroupOffsetsRequest = call.decode()?;
     let group = match ShareGroup::authorize(&call, &request.group_id, Operation::Read) {
@@ -37,6 +38,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             let exists = allowed
                 .and_then(|()| image.partition(id, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
             if exists.is_ok() {
+                // Every negative offset becomes -1, "no start offset", which leaves the choice to
+                // `share.auto.offset.reset`.
                 start_offsets.insert((id, index), partition.start_offset.max(-1));
             }
             let (error_code, error_message) = code_and_message(exists.map(|_| ()).map_err(Refusal::of));
@@ -60,6 +63,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             Ok(Some(initialization)) => {
                 group.initialize(initialization, &start_offsets, ADMIN_TIMEOUT_MS, respond)
             }
+
+            // The coordinator has refused. An accepted `BeginReset` always has an initialization, and takes the arm
+            // above.
             other => respond(other.map(|_| Outcomes::new())),
         },
     );

@@ -22,6 +22,7 @@ use crate::dispatch;
 use crate::handler_context::{self, Call};
 use crate::response_queue::Reply;
 
+/// Checks the connection's SASL state and the request, responds, and remembers the client's library.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if call.connection_state.login.as_ref().is_some_and(|login| login.exchange().is_some()) {
         let response =
@@ -56,6 +57,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let is_misrouted = |cluster: &String| {
         cluster != call.broker.image().cluster_id() || request.node_id != call.broker.node().0
     };
+
+    // A request names both the cluster and the node that it expects, or neither. A node id of -1 names none.
     let has_partial_identity = request.cluster_id.is_some() != (request.node_id != -1);
     let error = if has_invalid_software || has_partial_identity {
         Some(ErrorCode::INVALID_REQUEST)
@@ -69,18 +72,23 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     }
 
     let mut response = response(call.broker, is_controller, version);
+
+    // Another node that has logged in is also told which process responds: its cluster id, node id and broker epoch.
     if request.client_software_name == NODE_SOFTWARE && call.connection_state.is_logged_in() {
         let broker = call.broker;
         Identity::new(broker.image().cluster_id(), broker.node(), broker.producer_ids().epoch())
             .write(&mut response);
     }
 
+    // The library's name and version are kept only if they are short. After `invalidate`, the connection's activity
+    // statistics pick up the new library with the next request.
     let software = (request.client_software_name, request.client_software_version);
     call.connection_state.software = (software.0.len() + software.1.len() <= 256).then(|| Box::new(software));
     call.connection_state.activity.invalidate();
     call.send_response(&response)
 }
 
+/// Returns the successful response of this `version`, for a controller listener or a broker listener.
 fn response(broker: &Broker, is_controller: bool, version: i16) -> ApiVersionsResponse {
     let image = broker.image();
     let supported = metadata::features::SUPPORTED.iter();

@@ -36,6 +36,7 @@ pub(crate) fn authorize(caller: &Caller, rights: &Rights, request: &Request) -> 
     }
 }
 
+/// Responds to DescribeDelegationToken with the requested tokens that the caller holds or is allowed to describe.
 pub(crate) fn describe(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeDelegationTokenRequest = call.decode()?;
     let config = call.broker.config();
@@ -46,6 +47,8 @@ pub(crate) fn describe(mut call: Call<'_>) -> Result<(), Close> {
     let refuse = |error_code| {
         call.send_response(&DescribeDelegationTokenResponse { error_code, ..Default::default() })
     };
+
+    // Only a caller that is authenticated, and not by a delegation token, is allowed to hold tokens.
     if !caller.may_hold_tokens {
         return refuse(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
     }
@@ -63,6 +66,8 @@ pub(crate) fn describe(mut call: Call<'_>) -> Result<(), Close> {
                 .any(|holder| owners.contains(holder))
         })
     };
+
+    // A token is held by its owner, its requester and its renewers.
     let is_visible = |token: &&DelegationTokenRecord| {
         is_held_by(token, &caller.subject.principal)
             || rights.may_describe(ResourceType::DelegationToken, &token.token_id)

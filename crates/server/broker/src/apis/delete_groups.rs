@@ -13,6 +13,8 @@ use crate::gather::{Part, gather};
 use crate::handler_context::{self, Call};
 use crate::share::group_state::ShareGroup;
 
+/// Deletes each requested group once, and responds when all have a result. A group whose coordinator drops the request
+/// gets NOT_COORDINATOR.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteGroupsRequest = call.decode()?;
     let rights = call.rights();
@@ -33,10 +35,13 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             continue;
         }
 
-        // A share group's state is deleted first, so that a failure leaves the group in place for a retry.
+        // A share group's state is deleted first, so that a failure leaves the group in place for a retry. `None`
+        // selects the state of all topics.
         let group = ShareGroup::new(call.broker, &id);
         let sender = call.sender();
         group.clone().delete_state(None, move |deleted| {
+            // The match is on the first error of any topic. GROUP_ID_NOT_FOUND says only that there is no share group
+            // with this id, so a group of another type may still have to be deleted.
             match deleted.map(|topics| topics.into_values().flatten().next()) {
                 Ok(None) | Err(Refusal { code: ErrorCode::GROUP_ID_NOT_FOUND, .. }) => {
                     delete(&group.broker, id, sender, part)

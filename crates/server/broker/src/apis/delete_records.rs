@@ -30,6 +30,8 @@ const HIGH_WATERMARK: i64 = -1;
 /// A partition's new log start offset (the response's low watermark), or its error.
 type LowWatermark = Result<Offset, ErrorCode>;
 
+/// Submits each partition to its shard, and responds when all have a result. A partition whose shard drops the
+/// operation gets NOT_LEADER_OR_FOLLOWER.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteRecordsRequest = call.decode()?;
     let (requested, rights) = (requested_offsets(&request), call.rights());
@@ -53,6 +55,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                     let before = log.ends().log_start;
                     advance_log_start(log, offset, &handle, deadline, part)?;
                     if log.ends().log_start > before {
+                        // The deletion is logged, and the followers' parked fetches are completed so that they learn
+                        // of it at once.
                         handle.shared.note_deletion_from(before, || cause);
                         broker.expedite_follower_fetches();
                     }
@@ -98,7 +102,10 @@ fn find(broker: &Broker, topic: &str, index: i32) -> Result<PartitionHandle, Err
     broker.led(id, PartitionIndex(index))
 }
 
-/// Runs on the shard's thread. Returns an error only for a disk failure.
+/// Advances the log start offset to `offset`. `part` is completed with the new log start offset once the ISR has it,
+/// or with an error by `deadline`.
+///
+/// Runs on the shard's thread. Returns an error only for a disk failure: other errors go to `part` alone.
 fn advance_log_start(
     log: &mut Log,
     offset: Offset,

@@ -13,6 +13,7 @@ use security::acl::Operation;
 use crate::handler_context::Call;
 use crate::share::group_state::ShareGroup;
 
+/// Deletes the state of the topics that exist and that the caller is allowed to read, and responds for each topic.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DeleteShareGroupOffsetsRequest = call.decode()?;
     let group = match ShareGroup::authorize(&call, &request.group_id, Operation::Delete) {
@@ -40,6 +41,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
                         "There is no offset information to delete.",
                     )
                 };
+
+                // `deleted` lacks the topics that had no state. It has the others, each with its error, or `None` for
+                // success.
                 let result = id
                     .map_err(Refusal::of)
                     .and_then(|id| deleted.get(&id).ok_or_else(nothing)?.clone().map_or(Ok(id), Err));

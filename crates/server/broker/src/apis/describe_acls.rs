@@ -10,6 +10,7 @@ use security::acl::{Acl, AclFilter};
 
 use crate::handler_context::Call;
 
+/// Responds with the matching ACLs of the current metadata image.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeAclsRequest = call.decode()?;
     let refuse = |error_code, message: &str| {

@@ -115,10 +115,12 @@ fn describe(
     }
 }
 
+/// Returns all configs of a resource, or the reason why the resource cannot be described.
 fn configs(broker: &Broker, resource: &DescribeConfigsResource) -> Result<Vec<DescribedConfig>, Refusal> {
     let name = resource.resource_name.as_str();
     let layers = broker.layers();
     if resource.resource_type == BROKER_LOGGER {
+        // With `false`, the error message does not offer the empty name, because loggers have no cluster-wide default.
         check_own_broker_id(broker, name, false)?;
         return Ok(loggers(broker));
     }
@@ -132,6 +134,8 @@ fn configs(broker: &Broker, resource: &DescribeConfigsResource) -> Result<Vec<De
             }
             Ok(layers.describe_topic(&overrides(broker, ResourceType::Topic, name)))
         }
+
+        // The empty name stands for the cluster-wide default of all brokers.
         Some(ResourceType::Broker) if name.is_empty() => Ok(layers.describe_broker_default()),
         Some(ResourceType::Broker) => {
             check_own_broker_id(broker, name, true)?;
@@ -149,7 +153,8 @@ fn configs(broker: &Broker, resource: &DescribeConfigsResource) -> Result<Vec<De
     }
 }
 
-/// Returns a broker's mirror reports, or the mirror of a read-only topic, if the request names that config.
+/// Returns the hidden mirror config that the request names, if any: a broker's mirror reports, the mirror of a
+/// read-only topic, the version of a topic's last truncation, or a value that identifies its failover.
 fn mirror_configs(broker: &Broker, resource: &DescribeConfigsResource) -> Vec<DescribeConfigsResourceResult> {
     let is_requested = |name| resource.configuration_keys.iter().flatten().any(|key| key == name);
     let (name, values) = match ResourceType::from_number(resource.resource_type) {
@@ -168,6 +173,8 @@ fn mirror_configs(broker: &Broker, resource: &DescribeConfigsResource) -> Vec<De
         }
         Some(ResourceType::Topic) if is_requested(reports::mirrors::FAILOVER) => {
             let stop = broker.image().topic_mirror(&resource.resource_name).and_then(|topic| topic.stop);
+
+            // A planned stop is a promotion, and any other stop is a failover.
             let failover = stop.filter(|stop| !stop.is_planned);
             (reports::mirrors::FAILOVER, Vec::from_iter(failover.map(|stop| stop.leader_epoch.to_string())))
         }
@@ -238,11 +245,15 @@ fn health_configs(broker: &Broker, resource: &DescribeConfigsResource, now: Now)
             health_keys::ALLOW_EVERYONE => {
                 broker.access().policy().iter().map(|policy| policy.allows_unprotected.to_string()).collect()
             }
+
+            // Of the names in `all`, only `NOTICES` is left.
             _ => health::notices(broker, now),
         };
         DescribedConfig { read_only: true, ..untyped(name, findings.join("\n"), ConfigSource::Default) }
     };
 
+    // A key of the form `TIERS` + `TOPIC-PARTITION` asks for the tiered storage status of that replica. The key is
+    // left out unless this broker hosts the replica and it is tiered.
     let tiers = keys.unwrap_or_default().iter().filter_map(|key| {
         let (topic, index) = key.strip_prefix(health_keys::TIERS)?.rsplit_once('-')?;
         let handle = broker.hosted(

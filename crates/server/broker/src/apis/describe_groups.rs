@@ -11,6 +11,8 @@ use crate::gather::gather;
 
 use crate::handler_context::{self, Call};
 
+/// Reads each group's committed state at its coordinator, and responds when all have a result. A group whose
+/// coordinator drops the read gets NOT_COORDINATOR.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeGroupsRequest = call.decode()?;
     let with_operations = request.include_authorized_operations;

@@ -34,6 +34,8 @@ fn requested_partitions(request: &DescribeLogDirsRequest) -> Option<BTreeSet<(&s
     Some(requested)
 }
 
+/// Describes one log directory. `partitions` are the replicas of all directories, and `requested` limits them to these
+/// topics and indexes; `None` selects all. The space of an offline directory is reported as -1, for unknown.
 fn describe(
     broker: &Broker,
     dir: &Arc<LogDirState>,

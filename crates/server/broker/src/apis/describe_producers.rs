@@ -17,6 +17,8 @@ use crate::handler_context::{self, Call};
 use crate::partition::PartitionHandle;
 use crate::shard::Op;
 
+/// Reads each partition's producers on its shard, and responds when all have a result. A partition whose shard drops
+/// the operation gets NOT_LEADER_OR_FOLLOWER.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeProducersRequest = call.decode()?;
 

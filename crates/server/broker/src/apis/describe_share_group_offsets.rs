@@ -34,6 +34,7 @@ const LATEST: i64 = -1;
 
 type HighWatermarks = BTreeMap<TopicIdPartition, Result<i64, ErrorCode>>;
 
+/// Describes each requested group, and responds when all have a result.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeShareGroupOffsetsRequest = call.decode()?;
     let respond =
@@ -161,7 +162,8 @@ fn fill_in_offsets(topics: &mut [Topic], summaries: &Outcomes, ends: &HighWaterm
     }
 }
 
-/// Reads the high watermarks locally, or with one ListOffsets per remote leader. `partitions` must be sorted.
+/// Reads the high watermarks locally, or with one ListOffsets per remote leader, and passes them to `then`.
+/// `partitions` must be sorted.
 fn high_watermarks(
     broker: &Broker,
     partitions: Vec<TopicIdPartition>,
@@ -204,6 +206,8 @@ fn high_watermarks(
         let topics = by_topic(wanted).filter_map(|(id, partitions)| {
             Some(ListOffsetsTopic { name: image.topic_by_id(TopicId(id))?.name.to_string(), partitions })
         });
+
+        // Replica id -1 asks as a consumer, for which the latest offset is the high watermark.
         let request = Request::ListOffsets(ListOffsetsRequest {
             replica_id: -1,
             topics: topics.collect(),
@@ -213,6 +217,7 @@ fn high_watermarks(
 
         let image = image.clone();
         let on_response = Box::new(move |response| {
+            // After a failed request, `part` is dropped, which gives its partitions LEADER_NOT_AVAILABLE.
             let Ok(Response::ListOffsets(response)) = response else { return };
             let topics = response
                 .topics

@@ -40,6 +40,8 @@ fn page(
     rights: &Rights,
 ) -> DescribeTopicPartitionsResponse {
     let mut response = DescribeTopicPartitionsResponse::default();
+
+    // The page begins at partition `begin` of `first_topic`. Without a cursor, the empty name sorts before all topics.
     let (first_topic, begin) = match &request.cursor {
         Some(cursor) => (cursor.topic_name.as_str(), cursor.partition_index),
         None => ("", 0),

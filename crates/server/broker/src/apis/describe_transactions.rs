@@ -12,6 +12,8 @@ use transactions::Transaction;
 use crate::gather::gather;
 use crate::handler_context::Call;
 
+/// Reads each transactional id's committed state at its coordinator, and responds when all have a result. An id whose
+/// coordinator drops the read gets NOT_COORDINATOR.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: DescribeTransactionsRequest = call.decode()?;
     let finish = call.respond_later(|transaction_states| DescribeTransactionsResponse {

@@ -24,6 +24,7 @@ use crate::access::Rights;
 use crate::dispatch::{self, Permission};
 use crate::handler_context::{self, Call};
 
+/// Decodes and authorizes the enclosed request, and submits it to the controller as the original client.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: EnvelopeRequest = call.decode()?;
 
@@ -35,12 +36,16 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return refuse(&call, ErrorCode::INVALID_REQUEST);
     };
     let listener = &call.context.connection.listener.name;
+
+    // The last argument allows the caller to manage delegation tokens, unless it has logged in with one.
     let caller = call.broker.access().caller(
         Principal { kind: data.r#type, name: data.name },
         address,
         listener,
         !data.token_authenticated,
     );
+
+    // ACLs apply to a restricted caller, and cannot be checked before this node's metadata has caught up.
     if caller.is_restricted && !call.broker.access().is_loaded() {
         return refuse(&call, ErrorCode::NOT_CONTROLLER);
     }
@@ -57,11 +62,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     };
 
     let rights = Rights::new(call.broker, &caller, || header.api_key.name().unwrap_or_default());
+
+    // `true` selects the permissions of a controller listener.
     let allowed = match dispatch::permission(true, header.api_key) {
         Some(Permission::OnCluster(operations)) => rights.cluster_any(operations),
         Some(Permission::TokenOwner) => delegation_tokens::authorize(&caller, &rights, &request),
         // The controller checks each resource.
         Some(Permission::Each(_)) => Ok(()),
+
+        // An API with any other kind of permission cannot be forwarded.
         _ => return refuse(&call, ErrorCode::INVALID_REQUEST),
     };
     if let Err(code) = allowed {

@@ -16,8 +16,8 @@ pub(crate) fn send(call: &Call<'_>, code: ErrorCode) -> Result<(), Close> {
     Ok(())
 }
 
-/// Returns the response to `request` that reports `error_code`, per item if the API has no top-level error
-/// code.
+/// Returns the response to `request` that reports `error_code`, per item if the API has no top-level error code. The
+/// connection is closed for an API that has no such response here.
 pub(crate) fn to(request: Request, error_code: ErrorCode) -> Result<Response, Close> {
     let refusal = Refusal::of(error_code);
     Ok(match request {
@@ -44,6 +44,8 @@ pub(crate) fn to(request: Request, error_code: ErrorCode) -> Result<Response, Cl
         Request::AlterUserScramCredentials(request) => Response::AlterUserScramCredentials(
             super::alter_user_scram_credentials::error_response(request, error_code),
         ),
+
+        // The five APIs of the share coordinator report the error for each partition.
         other if let Some(operations) = state_rpc::decode_request(&other) => state_rpc::encode_response(
             other.api_key(),
             operations.iter().map(|(key, _)| (key.topic_partition(), Err(refusal.clone()))),

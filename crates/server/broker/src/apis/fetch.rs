@@ -24,6 +24,7 @@ const RACK_FROM: i16 = 11;
 /// The first version that has the replica id in `replica_state` (KIP-903).
 const REPLICA_STATE_FROM: i16 = 15;
 
+/// Starts a fetch, which responds at once or is parked until it has enough records.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: FetchRequest = call.decode()?;
     let fetcher = fetcher_of(&call, &request);
@@ -49,6 +50,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
     };
 
+    // A response is also limited to the burst of the client's quota.
     let max_bytes = request
         .max_bytes
         .clamp(0, call.broker.config().fetch_max_bytes)

@@ -86,6 +86,8 @@ fn describe(
             })
             .map_err(|code| (code, code.message().to_owned())),
             SHARE => {
+                // A share partition's key is invalid if it is malformed, or if this version of the API has no such
+                // keys.
                 let key = key
                     .parse()
                     .ok()
@@ -100,6 +102,7 @@ fn describe(
         }
     };
 
+    // Newer versions ask for a list of keys, and older ones for a single key.
     if context.header.api_version >= KEYS_FROM {
         let row = |key: &String| row(key, find(key));
         let coordinators = request.coordinator_keys.iter().map(row).collect();

@@ -127,6 +127,9 @@ fn describe_with_topology(
     group
 }
 
+/// Reads each group of `ids` at its coordinator with `describe`, and responds when all have a result. `is_enabled`
+/// says whether the cluster supports this type of group, and `with_operations` whether the client has asked for its
+/// authorized operations.
 fn describe<G: GroupDescription>(
     call: &Call<'_>,
     is_enabled: bool,

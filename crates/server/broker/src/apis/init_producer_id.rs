@@ -17,6 +17,7 @@ use transactions::{Reply, TransactionRequest, TransactionalId};
 use crate::handler_context::Call;
 use crate::transactions::TransactionCoordinators;
 
+/// Authorizes and validates the request, and responds once the producer has its id and epoch.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: InitProducerIdRequest = call.decode()?;
     let rights = call.rights();
@@ -29,6 +30,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.send_response(&respond(Err(code)));
     }
 
+    // The request has both the current id and the current epoch, or neither.
     let current_producer =
         Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
     let has_id = current_producer.id != ProducerId::NONE;
@@ -59,6 +61,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.send_response(&respond(Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT)));
     }
 
+    // The operation is built again with a `new_id` if the coordinator turns out to need a new producer id.
     let transactional_id = TransactionalId::from(id);
     let operation = move |new_id| TransactionRequest::InitProducerId {
         id: transactional_id.clone(),

@@ -10,6 +10,8 @@ use security::acl::{Operation, ResourceType};
 use crate::gather::gather;
 use crate::handler_context::{self, Call};
 
+/// Collects the groups of each partition of the offsets topic that this broker leads. Describe on the cluster shows
+/// all groups; without it, the caller sees only those that it is allowed to describe.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListGroupsRequest = call.decode()?;
     let partitions = call.broker.groups().partitions();

@@ -22,6 +22,7 @@ use crate::remote::RemoteSearch;
 /// The first version whose response has the leader epoch.
 const LEADER_EPOCH_FROM: i16 = 4;
 
+/// Looks up each partition's offset, and responds at once unless a search reaches into tiered storage.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListOffsetsRequest = call.decode()?;
     let version = call.context.header.api_version;
@@ -82,7 +83,10 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         .unwrap_or(call.broker.config().remote_list_offsets_request_timeout_ms);
     let parts = gather(vec![Err(ErrorCode::KAFKA_STORAGE_ERROR); queries.len()], finish);
     for (query, part) in queries.into_iter().zip(parts) {
+        // A part that is dropped gets KAFKA_STORAGE_ERROR.
         let Some(tiers) = call.broker.tiered_storage() else { continue };
+
+        // A negative timestamp is a special value rather than a time to search for.
         let search = RemoteSearch::new(Some(query.timestamp).filter(|timestamp| *timestamp >= 0));
         tiers.search_later(
             query.handle.shared.clone(),

@@ -27,10 +27,13 @@ struct Filter {
     now: WallTime,
 }
 
+/// Collects the matching transactions of each partition of `__transaction_state` that this broker leads. The caller
+/// sees only the transactional ids that it is allowed to describe.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ListTransactionsRequest = call.decode()?;
 
-    // Another broker asks for the verdicts on transactions that are open in its partitions.
+    // Another broker asks for the verdicts on transactions that are open in its partitions: whether this broker's
+    // coordinators know each as ongoing or completed, or do not know it.
     if !request.open_transactions.is_empty() {
         if let Err(error_code) = call.rights().cluster_any(&[Operation::ClusterAction]) {
             return call.send_response(&ListTransactionsResponse { error_code, ..Default::default() });

@@ -36,9 +36,12 @@ const fn operations(bits: &[u32]) -> i32 {
     set
 }
 
+/// Responds at once, or after a wait for new topics or for the successor of a leader that may have crashed.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: MetadataRequest = call.decode()?;
     let version = call.context.header.api_version;
+
+    // Versions 10 and 11 have a field for topic ids, but a lookup by id is supported only from version 12 on.
     if (10..12).contains(&version) && request.topics.iter().flatten().any(uses_id) {
         return call.send_response(&topic_ids_unsupported(&request));
     }
@@ -70,6 +73,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     if awaits_topics {
         delay_until_created(&mut call, missing, respond);
     } else if let Some(until) = suspected_until {
+        // `hold` ends the delay early, as soon as the metadata shows the crash.
         let delayed = delay(&mut call, until, respond);
         call.broker.failover().hold(&delayed);
     }
@@ -89,7 +93,9 @@ fn describe(
     let mut missing = BTreeSet::new();
     let topics = topics(broker, &image, rights, request, version, &mut missing);
 
-    // A fenced broker may stay in the list for a while; [`crate::delayed_metadata_response`] explains why.
+    // A crashed broker stays in the list for a while, although it is fenced. Otherwise librdkafka is slow to find the
+    // new leader, and on a cluster with transactions its producer can hang (`may_hang`). See
+    // `crate::delayed_metadata_response`.
     let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let may_hang = is_librdkafka && image.topic_by_name("__transaction_state").is_some();
     let is_still_listed = |id: NodeId| {
@@ -117,6 +123,7 @@ fn describe(
         response.cluster_authorized_operations = rights.cluster_operations();
     }
 
+    // A broker is withdrawn if one of its log directories hangs and other brokers have taken over.
     if broker.is_withdrawn() {
         leave_out(broker.node(), &mut response);
     }
@@ -160,6 +167,7 @@ fn topic_ids_unsupported(request: &MetadataRequest) -> MetadataResponse {
     }
 }
 
+/// Describes the requested topics, each once. Adds the names of the topics that should be auto-created to `missing`.
 fn topics(
     broker: &Broker,
     image: &Image,
@@ -168,6 +176,7 @@ fn topics(
     version: i16,
     missing: &mut BTreeSet<String>,
 ) -> Vec<MetadataResponseTopic> {
+    // `i32::MIN` is the protocol's value for authorized operations that were not requested.
     let operations = |name: &str| match request.include_topic_authorized_operations && version >= 8 {
         true => rights.operations(ResourceType::Topic, name),
         false => i32::MIN,

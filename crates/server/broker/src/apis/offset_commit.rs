@@ -48,6 +48,8 @@ fn log_reset(call: &mut Call<'_>, request: &OffsetCommitRequest) {
     );
 }
 
+/// Authorizes the commit and passes it to the group's coordinator. The response merges the coordinator's results with
+/// the partitions that were rejected here.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let mut request: OffsetCommitRequest = call.decode()?;
     let rights = call.rights();
@@ -62,12 +64,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.send_response(&rejected);
     }
 
+    // A cluster mirror's commit is refused if a leader epoch has changed since the mirror read the source's offsets,
+    // because the topic may have been promoted meanwhile.
     if call.context.header.client_id.as_deref() == Some(reports::mirrors::CLIENT_ID)
         && !accept_mirrored(&image, &mut request)
     {
         return call.send_response(&merge(rejected, refusal(&request, ErrorCode::FENCED_LEADER_EPOCH)));
     }
 
+    // A commit from outside the group, such as a tool's offset reset, is logged.
     log_reset(&mut call, &request);
     let request = Arc::new(request);
     // Kept to build an error response if the coordinator fails the request as a whole.
@@ -77,6 +82,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         GroupRequest::OffsetCommit(request.clone()),
         move |result| match result {
             Ok(Reply::OffsetCommit(response)) => Some(merge(rejected, response)),
+
+            // A reply for another API closes the connection.
             Ok(_) => None,
             Err(code) => Some(merge(rejected, refusal(&original, code))),
         },
@@ -98,8 +105,8 @@ fn accept_mirrored(image: &Image, request: &mut OffsetCommitRequest) -> bool {
     })
 }
 
-/// Removes denied and unknown partitions from the request and returns their errors. The remaining topics have
-/// both name and id.
+/// Removes denied and unknown partitions from the request and returns their errors. `by_id` says whether the request
+/// identifies topics by id rather than by name. The remaining topics have both name and id.
 pub(super) fn remove_rejected(
     image: &Image,
     rights: &crate::access::Rights,

@@ -69,6 +69,7 @@ fn submit(
     let group = group_fetch.request.group_id.clone();
     if !require_stable {
         return call.broker.groups().read(image, &group, move |shard| {
+            // The last argument is `require_stable`.
             let result = shard.map(|shard| fetch(shard.committed(), &group_fetch.request, false));
             part.complete(group_fetch.complete(result));
         });

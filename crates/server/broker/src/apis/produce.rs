@@ -26,6 +26,7 @@ use crate::schema_check::BatchCheck;
 use crate::shard::Effects;
 use admission::{Admission, RequestFacts, TopicFacts, admit};
 
+/// Decides about each partition's batch. The response is sent when the last partition has its result.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request_bytes = call.body.remaining();
     let request: ProduceRequest = call.decode()?;
@@ -57,6 +58,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     };
 
     let mut waits_for_followers = acks == Some(Acks::All);
+
+    // `effects` collects the wake-ups of connections, which are made together at the end.
     let mut effects = Effects::default();
 
     // A request without partitions is complete already.
@@ -65,7 +68,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     for (topic_position, topic_data) in request.topic_data.into_iter().enumerate() {
         let topic = look_up_topic(&pending, &rights, transaction, &topic_data);
         for (position, data) in topic_data.partition_data.into_iter().enumerate() {
-            // A denied batch must not affect the producer whose id it carries.
+            // `sequenced` is the producer and base sequence of an idempotent batch. A denied batch gets none, because
+            // it must not affect the producer whose id it carries.
             let sequenced = sequenced(&data).filter(|_| !topic.is_denied);
             let part = ProducePart {
                 pending: pending.clone(),
@@ -78,6 +82,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 
             let admission = admit(&facts, &topic, data);
             if let Admission::Hold(batch, _) | Admission::Submit(batch) = &admission {
+                // A relayed batch replicates through the object store, and waits for the followers even with `acks=1`.
                 connection_state.has_relayed_produces |= batch.is_relayed;
                 waits_for_followers |= batch.acks == Acks::All;
             }

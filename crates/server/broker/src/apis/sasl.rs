@@ -15,6 +15,7 @@ use crate::access::sasl_login::SaslStep;
 use crate::handler_context::{Call, frame};
 use crate::response_queue::{Expire, Replies, Reply, Ticket};
 
+/// Handles SaslHandshake: begins an exchange with the requested mechanism, if the connection's state allows that.
 pub(crate) fn handshake(mut call: Call<'_>) -> Result<(), Close> {
     let request: SaslHandshakeRequest = call.decode()?;
     let Some(login) = call.connection_state.login.as_mut().filter(|login| login.expects_handshake(call.now))
@@ -29,6 +30,7 @@ pub(crate) fn handshake(mut call: Call<'_>) -> Result<(), Close> {
     let mechanisms: Vec<_> =
         server.mechanisms.iter().map(|(mechanism, _)| mechanism.name().to_owned()).collect();
     let Some(exchange) = server.start(&request.mechanism) else {
+        // The name comes from the client, so it is shortened for the log.
         let name: String = request.mechanism.chars().take(40).collect();
         let cause = format!(
             "the mechanism {name:?} is not in sasl.enabled.mechanisms; use {}",
@@ -42,10 +44,13 @@ pub(crate) fn handshake(mut call: Call<'_>) -> Result<(), Close> {
         return Ok(());
     };
 
+    // After version 0 of the handshake, the exchange is raw: its messages have no Kafka header.
     login.begin(exchange, call.context.header.api_version == 0, call.now);
     call.send_response(&SaslHandshakeResponse { error_code: ErrorCode::NONE, mechanisms })
 }
 
+/// Handles the next message of a SASL exchange. The message is a SaslAuthenticate request or, after version 0 of the
+/// handshake, a raw token without a Kafka header.
 pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
     let failure = |error_code, message| SaslAuthenticateResponse {
         error_code,
@@ -78,10 +83,14 @@ pub(crate) fn authenticate(mut call: Call<'_>) -> Result<(), Close> {
         Err(cause) => {
             let response =
                 frame(&call.context, &failure(ErrorCode::SASL_AUTHENTICATION_FAILED, failure_message))?;
+
+            // A raw exchange has no way to send an error, so its connection just closes.
             reject(call, mechanism, &cause, (!is_raw).then_some(response));
             return Ok(());
         }
     };
+
+    // The step has a login once the exchange is complete.
     if let Some(login) = &login {
         call.connection_state.log_in(call.broker, &call.context.connection, login, mechanism);
     }

@@ -13,6 +13,7 @@ use crate::handler_context::Call;
 use crate::request_context::ConnectionContext;
 use crate::share::request::{Member, Redirects, ShareRequest, ShareResponse, acknowledgements, by_topic};
 
+/// Passes the acknowledgements to the share worker, which responds through `on_response`.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ShareAcknowledgeRequest = call.decode()?;
     let member = match Member::of(&mut call, request.group_id.as_deref(), request.member_id.as_deref()) {
@@ -58,6 +59,8 @@ fn error_response(Refusal { code, message }: Refusal) -> ShareAcknowledgeRespons
     }
 }
 
+/// Builds the response from the share worker's result. A partition that has moved gets its new leader, whose endpoint
+/// is added for the listener of `connection`.
 fn response(
     broker: &Broker,
     connection: &ConnectionContext,
@@ -67,6 +70,8 @@ fn response(
     let partitions = result.partitions.into_iter().map(|(partition, result)| {
         let (leader_id, leader_epoch) = redirects.leader(partition, &result);
         let (error_code, error_message) = code_and_message(result.acknowledge_error.map_or(Ok(()), Err));
+
+        // `partition` is a topic id and a partition index.
         (
             partition.0.0,
             PartitionData {

@@ -20,6 +20,7 @@ use crate::share::request::{
 /// The `ShareAcquireMode` that never exceeds `MaxRecords`.
 const RECORD_LIMIT: i8 = 1;
 
+/// Passes the acknowledgements and the fetch's limits to the share worker, which responds through `on_response`.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: ShareFetchRequest = call.decode()?;
     let member = Member::of(&mut call, request.group_id.as_deref(), request.member_id.as_deref());
@@ -29,6 +30,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     };
 
     let quota = call.connection_state.throttle.as_ref().and_then(|throttle| throttle.fetch.clone());
+
+    // The quota's burst limits the response too, but never to 0 bytes, which would make the request fetch nothing.
     let max_bytes = request
         .max_bytes
         .clamp(0, call.broker.config().fetch_max_bytes)
@@ -102,6 +105,8 @@ fn error_response(Refusal { code, message }: Refusal) -> ShareFetchResponse {
     ShareFetchResponse { error_code: code, error_message: message, ..ShareFetchResponse::default() }
 }
 
+/// Builds the response from the share worker's result. A partition that has moved gets its new leader, whose endpoint
+/// is added for the listener of `connection`.
 fn response(broker: &Broker, connection: &ConnectionContext, result: ShareResponse) -> ShareFetchResponse {
     let mut redirects = Redirects::new(broker);
     let partitions = result.partitions.into_iter().map(|(partition, result)| {
@@ -109,6 +114,8 @@ fn response(broker: &Broker, connection: &ConnectionContext, result: ShareRespon
         let (error_code, error_message) = code_and_message(result.fetch_error.map_or(Ok(()), Err));
         let (acknowledge_error_code, acknowledge_error_message) =
             code_and_message(result.acknowledge_error.map_or(Ok(()), Err));
+
+        // `partition` is a topic id and a partition index.
         let data = PartitionData {
             partition_index: partition.1.0,
             error_code,

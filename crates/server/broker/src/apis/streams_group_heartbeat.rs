@@ -27,12 +27,14 @@ const CREATE_TOPICS_VERSION: i16 = 7;
 /// The maximum number of creation errors in a status detail.
 const ERRORS_SHOWN: usize = 3;
 
+/// Passes the heartbeat to the group's coordinator, and creates the internal topics that its reply lists as missing.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: StreamsGroupHeartbeatRequest = call.decode()?;
     if let Err(refusal) = admit(&call, &request) {
         return call.send_response(&error_response(refusal));
     }
 
+    // The topics are created as if the member had sent CreateTopics with this header.
     let header = RequestHeader {
         api_key: ApiKey::CREATE_TOPICS,
         api_version: CREATE_TOPICS_VERSION,
@@ -52,6 +54,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         move |reply| match reply {
             Ok(Reply::Streams(Ok(reply))) => Some(creator.create_missing_topics(*reply)),
             Ok(Reply::Streams(Err(refusal))) => Some(error_response(refusal)),
+
+            // A reply for another API closes the connection.
             Ok(_) => None,
             Err(code) => Some(error_response(Refusal { code, message: None })),
         },
@@ -59,6 +63,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     Ok(())
 }
 
+/// Checks a heartbeat before it goes to the coordinator: streams groups are enabled, the topology's topic names are
+/// valid, and the member is allowed to read the group and to describe those topics.
 fn admit(call: &Call<'_>, request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
     let rights = call.rights();
     let bare = |code| Refusal { code, message: None };

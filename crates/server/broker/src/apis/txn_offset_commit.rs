@@ -36,6 +36,8 @@ const ADDS_PARTITION_FROM: i16 = 5;
 /// The first version that names topics by id (KIP-1319).
 const TOPIC_IDS_FROM: i16 = 6;
 
+/// Runs the steps above. The response merges the group coordinator's results with the partitions that were rejected
+/// here, as denied or unknown.
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: TxnOffsetCommitRequest = call.decode()?;
     let image = call.broker.image();
@@ -88,6 +90,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         ErrorCode::NONE => {
             let group = match &body {
                 GroupRequest::TxnOffsetCommit(_, commit) => commit.group_id.clone(),
+
+                // This cannot happen: `body` was built above as a TxnOffsetCommit.
                 _ => String::new(),
             };
             broker.groups().submit(&broker.coordinator_context(), &group, client, body, on_reply);

@@ -84,6 +84,7 @@ impl<M: Logged> Batches<M> {
 impl<M: Logged> Iterator for Batches<M> {
     type Item = EncodedBatch;
 
+    /// Returns the next batch: a transaction marker alone, or the records of consecutive operations.
     fn next(&mut self) -> Option<EncodedBatch> {
         let first = self.staged.next()?;
         let (base, origin) = (first.base, Origin::Coordinator);
@@ -97,6 +98,9 @@ impl<M: Logged> Iterator for Batches<M> {
         let mut header = None;
         if let InTransaction::Of(producer) = first.in_transaction {
             builder = builder.producer(producer.id, producer.epoch, Sequence::NONE).transactional(true);
+
+            // The header tells the followers that these offsets need no fsync. Only the batch's first operation
+            // carries it.
             header = self
                 .partition
                 .are_offsets_unsynced(producer.id)

@@ -56,8 +56,8 @@ impl<M: Logged> Leading<M> {
         self.led.lock().keys().copied().collect()
     }
 
-    /// Returns the election and resignation events that bring the coordinators in line with `image`. `make`
-    /// creates a new state machine.
+    /// Returns the election and resignation events that bring the coordinators in line with `image`. `make` creates a
+    /// new state machine, and `on_effect` is the handler for its effects.
     pub(crate) fn lead(
         &self,
         broker: &Broker,

@@ -52,6 +52,8 @@ impl<M: Logged> LoadJob<M> {
         self.queue.submit_one(Event::Loaded(self.partition, self.epoch, loaded));
     }
 
+    /// Replays the whole log. The result has two states: `replicated` at the log end, and `committed` at the high
+    /// watermark.
     fn load(&self) -> Result<Loaded<M::Replicated>, String> {
         let reader = self.shared.reader();
         let ends = reader.ends();
@@ -64,6 +66,7 @@ impl<M: Logged> LoadJob<M> {
 
         let mut from = ends.log_start;
         while from < ends.log_end {
+            // With `true`, the first batch is read even if it is larger than the buffer.
             let read = reader
                 .read(from, ends.log_end, self.buffer_bytes, true)
                 .map_err(|error| error.to_string())?;
@@ -75,6 +78,7 @@ impl<M: Logged> LoadJob<M> {
             from = next.unwrap_or(from);
         }
 
+        // The replay keeps a separate committed state only if the log has records above the high watermark.
         let replicated = replay.replicated;
         Ok(Loaded {
             committed: replay.committed.unwrap_or_else(|| replicated.clone()),

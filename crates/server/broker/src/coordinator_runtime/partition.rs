@@ -115,6 +115,8 @@ impl<M: Logged> CoordinatorPartition<M> {
         };
 
         active.shard.elected(self.epoch, loaded.log_end, now, &mut active.outputs);
+
+        // The argument is the error for operations whose append has failed.
         active.process_outputs(ErrorCode::NOT_COORDINATOR);
         self.state = LoadState::Active(Box::new(active));
     }

@@ -114,11 +114,15 @@ impl Records {
 }
 
 impl Reader<'_> {
-    /// Reads the partitions that are pending or marked, and adds a follower's new positions to `ops`.
+    /// Reads the partitions that are pending or whose log has marked a change, and adds a follower's new positions to
+    /// `ops`.
     pub(super) fn read(&self, table: &mut FetchTable, ops: &mut ShardOps) -> FetchReads {
         let (pending, entries, changes) = table.take_changes();
         let mut resolver = Resolver::new(self.broker, self.fetcher, self.rights);
         let mut reads = FetchReads { found: Vec::with_capacity(pending.len()), ..FetchReads::default() };
+
+        // Extents refer to records in the object store, which some followers download themselves. Those records have a
+        // budget of their own.
         let mut extent_budget = EXTENT_BYTES_MAX;
 
         for &number in pending {
@@ -156,6 +160,8 @@ impl Reader<'_> {
         reads
     }
 
+    /// Reads one partition, and notes its current offsets in `entry`. A follower's new position is added to `ops`, for
+    /// the partition's shard.
     #[inline]
     fn read_entry(
         &self,
@@ -172,6 +178,7 @@ impl Reader<'_> {
         entry.offsets = LogOffsets::of(&ends);
         entry.readable_end = self.fetcher.readable_end(&partition, &ends);
 
+        // Instead of records, a consumer may get a replica to read from, and a follower a point to truncate to.
         let found = match self.redirection(source, &partition, position, &ends)? {
             Some(found) => found,
             None if self.fetcher.is_at_end(position.fetch_offset, &ends) => {
@@ -286,6 +293,9 @@ impl Reader<'_> {
         Ok(found)
     }
 
+    /// Reads from the fetch offset, from the first place that has the records: extents in the object store, the batch
+    /// cache, the local log, or tiered storage. The last argument of `Records::new` says that waiting would not
+    /// enlarge the read, so that `min_bytes` does not apply.
     fn read_records(
         &self,
         partition: Arc<PartitionShared>,
@@ -326,7 +336,8 @@ impl Reader<'_> {
                 ),
                 None => Ok(Found::Nothing),
             },
-            // This follower may be behind, and the consumer would reset a valid position. Only the leader can tell.
+            // `rack` is set if a consumer can fetch from followers. This follower may be behind, and the consumer
+            // would reset a valid position. Only the leader can tell.
             Err(ReadError::OffsetOutOfRange { .. })
                 if self.fetcher.rack.is_some() && !partition.leads() && from > ends.log_end =>
             {
@@ -340,6 +351,7 @@ impl Reader<'_> {
             }
             Err(ReadError::OffsetOutOfRange { .. }) => Ok(self.read_remote(partition, from, up_to, limits)),
             Err(ReadError::Storage(error)) => {
+                // The scrubber is asked to verify the batches from this offset soon.
                 partition.suspect(from);
                 Err(partition.read_failed(&error))
             }

@@ -123,7 +123,9 @@ impl Response<'_> {
         }
     }
 
-    /// Encodes the response. Consecutive partitions of a topic share the topic's entry, so a topic may appear twice.
+    /// Encodes the response. Each of `rows` names a partition of `table` and, if that was read, its place in `reads`,
+    /// from which the records are moved out. Consecutive partitions of a topic share the topic's entry, so a topic may
+    /// appear twice.
     fn write(
         &self,
         out: &mut Output,
@@ -150,6 +152,8 @@ impl Response<'_> {
             }
             for row in of_topic {
                 let entry = table.entry(row.number);
+
+                // The common cases, with only offsets and records, are written without building a `PartitionData`.
                 match row.read.map(|read| &mut reads[read].found) {
                     None | Some(Found::Nothing) => writer.plain_partition(self.plain(entry), None)?,
                     Some(Found::Records(records)) if records.aborted.is_empty() => {
@@ -177,6 +181,8 @@ impl Response<'_> {
         }
     }
 
+    /// Builds a partition's response in the general case. If an error names the current leader, adds that to
+    /// `leaders`, whose endpoints the response includes.
     #[cold]
     fn partition_data(&self, entry: &Entry, found: Found, leaders: &mut BTreeSet<NodeId>) -> PartitionData {
         let is_committed = self.fetcher.isolation == Isolation::ReadCommitted;
@@ -191,6 +197,7 @@ impl Response<'_> {
         };
 
         match found {
+            // A read that still waits for tiered storage gets no records and no error.
             Found::Nothing | Found::Delayed(_) => {}
             Found::Records(records) => {
                 data.records = Some(records.bytes);

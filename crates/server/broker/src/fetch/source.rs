@@ -71,6 +71,8 @@ impl<'a> Resolver<'a> {
         }
     }
 
+    /// Finds the log of `entry` anew, and caches what reads need in `entry.source`. The subscription makes the log
+    /// mark the entry's `number` in `changes` when there is more to read.
     #[cold]
     fn resolve_again(
         &mut self,

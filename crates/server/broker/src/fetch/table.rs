@@ -315,7 +315,8 @@ impl FetchTable {
         self.entries.0.len() - self.free_numbers.len()
     }
 
-    /// Adds or updates partitions. `first_turn` is that of a full request, which also sets their order.
+    /// Adds or updates partitions. A partition's `turn` is its place in the read order. A full request also sets that
+    /// order: it passes `first_turn`, the first turn that it gives out, and an incremental request passes `None`.
     fn put(&mut self, topics: &[FetchTopic], by_id: bool, is_follower: bool, first_turn: Option<u64>) {
         for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
             let key = TopicKey::new(&topic.topic, topic.topic_id, by_id);
@@ -332,6 +333,8 @@ impl FetchTable {
                     number
                 });
 
+                // A turn below `first_turn` is from an earlier request, so a partition that is listed twice gets only
+                // one.
                 let entry = self.entries.get_mut(number);
                 if is_new || first_turn.is_some_and(|first_turn| entry.turn < first_turn) {
                     entry.turn = self.next_turn;

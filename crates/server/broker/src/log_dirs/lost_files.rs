@@ -64,9 +64,15 @@ impl LogDirs {
         let recorded = Recorded::read(&*disk, dir.path())?;
         let recorded =
             recorded.filter(|recorded| self.previous.epoch.is_none_or(|epoch| epoch == recorded.epoch));
+
+        // The inventory is current if none of the previous process's writes was lost. The default incarnation is the
+        // unknown one.
         let is_inventory_current =
             recorded.is_some() && self.previous != Incarnation::default() && dir.previous_broker().is_some();
         let mut recorded = recorded.unwrap_or_default();
+
+        // If the lock file is the very file that the previous process locked, holding it proves that this process, the
+        // predecessor, has exited.
         let predecessor = (!lock.is_empty() && lock == recorded.lock).then_some(recorded.epoch);
 
         let mut actual = extents(found);

@@ -86,7 +86,8 @@ impl RelayedLog {
         self.state.lock().released
     }
 
-    /// Holds an append for the next upload, or releases it at once. Wakes the followers that can fetch it.
+    /// Holds the append that ends at `end` for the next upload, or releases it to all followers at once. Wakes the
+    /// followers that can fetch it.
     pub(crate) fn on_written(
         self: &Arc<Self>,
         relay: &Relay,
@@ -94,6 +95,7 @@ impl RelayedLog {
         end: Offset,
         content: Content,
     ) {
+        // The store is bypassed after it has failed.
         let uses_store = partition.has_store_readers() && !relay.is_bypassed();
         // The end cannot move while the lock is released, because only the shard moves it, and the shard is the
         // caller.
@@ -103,7 +105,8 @@ impl RelayedLog {
         let mut state = self.state.lock();
         state.end = end;
 
-        // Records are released in order, so an append may skip the store only if nothing before it is held.
+        // Records are released in order, so an append may skip the store only if nothing before it is held. Markers
+        // skip it then, and so does any append while there is too little traffic for an upload to pay off.
         let is_next = state.released == start;
         if !uses_store || is_next && (content == Content::Markers || relay.pass_if_quiet(bytes as usize)) {
             state.released = end;
@@ -112,6 +115,7 @@ impl RelayedLog {
             return;
         }
 
+        // The relay gets this log only with its first append since the last upload.
         let was_held = std::mem::replace(&mut state.is_held, true);
         drop(state);
         relay.hold((!was_held).then(|| self.clone()), bytes as usize);

@@ -76,6 +76,7 @@ impl Context {
             image.topic_by_id(*id).is_some() || !waiting.iter().any(|topic| topic.id == *id)
         });
         if abandoned.is_empty() {
+            // With nothing to do, this cleanup skips the next rounds.
             self.set_idle(Activity::Cleanup(index));
             return Ok(());
         }
@@ -90,6 +91,9 @@ impl Context {
             let Some((first, _)) = segments.first().filter(|_| is_abandoned(&image, partition.0)) else {
                 continue;
             };
+
+            // The segments of a topic that still exists are deleted here. Those of a deleted topic are only recorded
+            // as deleted, once its folder has none left.
             if image.topic_by_id(partition.0).is_some() {
                 self.delete(segments).await?;
             } else if !self.has_segments(&first.partition.folder(prefix)).await? {

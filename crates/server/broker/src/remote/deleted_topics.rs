@@ -77,6 +77,9 @@ impl Context {
         let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
         let own = identity(&self.broker.image());
         let owner = self.limits.owner.current(store, prefix).await?;
+
+        // The folders are reviewed only if the store's ownership marker has one of this cluster's topic or directory
+        // ids.
         if !owner.is_some_and(|(_, owner)| own.shares_topic(&owner) || own.shares_directory(&owner)) {
             self.tiers.unknown_topics.lock().clear();
             return Ok(());
@@ -102,11 +105,14 @@ impl Context {
         }
 
         if self.tiers.unknown_topics.lock().is_empty() {
+            // With nothing to watch, this review skips the next rounds.
             self.set_idle(Activity::ReviewTopicFolders);
         }
         Ok(())
     }
 
+    /// Finds the folders with segments whose topic this cluster neither has nor has deleted, and logs the new ones.
+    /// `deleted` are the folders whose deletion the store records.
     async fn find_unknown_topics(&self, deleted: &BTreeSet<TopicFolder>) -> Result<(), Failure> {
         let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
         let is_unknown = |topic: &TopicFolder| {
@@ -154,6 +160,8 @@ impl Context {
             .any(|object| ObjectName::parse(&self.tiers.settings.key_prefix, &object.key).is_some()))
     }
 
+    /// Deletes the segments of a deleted topic, and then the record of its deletion. `check_owner` fails unless the
+    /// store still belongs to this cluster.
     async fn delete_folder(&self, topic: &TopicFolder) -> Result<(), Failure> {
         let (store, prefix) = (&self.tiers.store, &self.tiers.settings.key_prefix);
         let objects = store.list(&topic.path(prefix)).await?.into_iter();

@@ -41,11 +41,15 @@ impl Context {
         let shared = replica.shared();
         let reader = shared.reader();
         replica.check_leads(&self.broker)?;
+
+        // If clients do not write the partition, a cluster mirror does.
         if shared.write_state().writer != Writer::Clients {
             return self.check_log_end_of_copy(replica).await;
         }
 
         let folder = replica.partition().folder(&self.tiers.settings.key_prefix);
+
+        // Nothing was ever uploaded, so no transaction has to be aborted. The call only completes the check.
         if self.broker.image().topic_by_name(METADATA_TOPIC).is_none() && !self.has_segments(&folder).await? {
             return self.abort_transactions(replica, Offset::ZERO).await;
         }
@@ -57,6 +61,9 @@ impl Context {
         if ends.log_end == Offset::ZERO || (is_restoring && ends.log_start == ends.log_end) {
             self.import_stored_segments(replica).await?;
         }
+
+        // The saved end is the partition's end offset in the backup. `import_later_segments` returns `None` for it if
+        // the store is unavailable, and the comparison is then postponed.
         if ends.log_end == Offset::ZERO && !is_restoring {
             self.add_gap_to_saved_end(replica).await?;
         }
@@ -122,9 +129,13 @@ impl Context {
         }
     }
 
-    /// Stores a gap for the offsets that the backup shows and that were never uploaded.
+    /// Stores a gap, which is a segment without records, for the offsets that the backup shows and that were never
+    /// uploaded.
     async fn add_gap_to_saved_end(&self, replica: &Replica) -> Result<(), Failure> {
         let (end, remote) = (self.saved_end(replica).await?, self.listed_log(replica.shared())?);
+
+        // No gap is stored if the segments, or the recorded deletions, reach the backup's end, or if the store has a
+        // later leader epoch than this leader.
         let previous = match remote.newest() {
             Some(newest) if newest.end >= end || newest.last_epoch() > replica.epoch => return Ok(()),
             Some(newest) => Some(self.download_indexes(newest).await?),
@@ -168,6 +179,9 @@ impl Context {
             .newest()
             .filter(|newest| newest.end > ends.log_end && Some(newest.last_epoch()) >= last_epoch);
         let expired_end = self.tiers.deleted_end(replica.shared().replica(), Offset(i64::MAX));
+
+        // `start` is the state after the newest segment. `None` restarts the log empty, at the end of the deleted
+        // segments.
         let start = match newest {
             Some(newest) if newest.last_epoch() > replica.epoch => {
                 return Err(Failure::Other(format!(
@@ -199,7 +213,8 @@ impl Context {
                 return Ok(false);
             }
             match &start {
-                // The high watermark follows when the other replicas have started there too.
+                // `false` leaves the high watermark at the log start offset. It follows when the other replicas have
+                // started there too.
                 Some(start) => log.start_after_remote(start, false, now)?,
                 None => log.truncate_fully_and_start_at(expired_end, now)?,
             }
@@ -219,6 +234,8 @@ impl Context {
     /// Aborts the open transactions that began below `uploaded_end`. Only segments below the last stable offset are
     /// uploaded, so these transactions had ended, and their outcome is lost.
     async fn abort_transactions(&self, replica: &Replica, uploaded_end: Offset) -> Result<(), Failure> {
+        // This returns the abort markers that are needed, and tells the log end check whether there are any. A
+        // producer that has had no marker yet has coordinator epoch -1, for which 0 is used.
         let lost_transaction_markers = || {
             let leader = replica.clone();
             let broker = self.broker.clone();

@@ -86,6 +86,9 @@ impl Context {
         });
 
         self.start_topic_tasks();
+
+        // The next round follows soon only while the metadata topic is missing after a restore. `metadata_shape`
+        // starts to create it.
         if tiered.is_empty() && rounds.is_empty() {
             // Backups need the metadata topic, and must continue after a restore that brings back no tiered topic.
             return self.broker.image().topic_by_name(storage::remote::Owner::RESTORE_TOPIC).is_some()
@@ -101,6 +104,7 @@ impl Context {
         }
         let has_closed = !closed.is_empty();
 
+        // The shape is the metadata topic's id and partition count. It is an error while the topic is missing.
         let shape = self.metadata_shape();
         let Ok((_, count)) = shape else {
             for replica in tiered.values() {
@@ -111,6 +115,9 @@ impl Context {
 
         let is_restoring = tiered.values().any(Replica::is_restoring);
         let replicas: Vec<_> = tiered.values().cloned().collect();
+
+        // `spawn_once` starts no second task for an activity. After a success, the check of the store's owner skips
+        // the next rounds.
         tiers.spawn_once(Activity::CheckOwner, move |context| async move {
             let owns = context.check_owner().await;
             if owns.is_ok() {
@@ -147,6 +154,8 @@ impl Context {
             if let Err(failure) = self.apply_retention(&replica).await {
                 tracing::debug!(partition = %replica.shared().name(), %failure, "retention is skipped");
             }
+
+            // A closed replica is a leader that takes no records until it has compared its log end with the store.
             if caught_up.is_err() || replica.is_closed() {
                 continue;
             }

@@ -101,6 +101,8 @@ pub(super) fn record(
         offset: entry.start.0,
         ..Default::default()
     };
+
+    // In Kafka's format, the end offset is that of the segment's last record.
     RemoteLogRecord::RemoteLogSegmentMetadata(added::RemoteLogSegmentMetadataRecord {
         remote_log_segment_id: added::RemoteLogSegmentIdEntry {
             topic_id_partition,
@@ -200,6 +202,9 @@ impl Catalog {
             RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
                 let Some(segment) = segment_of(record) else { return };
                 let (partition_key, id) = ((segment.partition.topic_id, segment.partition.index), segment.id);
+
+                // A segment whose id is its topic's id is no real segment, but marks a truncation of the log at its
+                // start offset.
                 if id == segment.partition.topic_id.0 {
                     return self.apply_truncation_marker(partition_key, segment.start);
                 }

@@ -64,11 +64,14 @@ impl Context {
         self.catch_up(metadata_partition(partition, self.metadata_shape()?.1)).await
     }
 
-    /// Reads a partition of the metadata topic to its end.
+    /// Reads a partition of the metadata topic to its end, and applies its records to the catalog, the in-memory list
+    /// of segments. Only one task reads a partition at a time.
     pub(super) async fn catch_up(&self, index: PartitionIndex) -> Result<(), Failure> {
         let readers = self.limits.metadata_reads.lock().entry(index).or_default().clone();
         let _permit = readers.acquire(1).await;
 
+        // The shape is the topic's id and partition count. If the catalog's shape changes meanwhile, this read is
+        // obsolete.
         let shape = self.metadata_shape()?;
         let source = self.metadata_leader(shape.0, index)?;
         let end = self.list_offset(source, LATEST).await?;
@@ -119,6 +122,8 @@ impl Context {
             while let Some(segment) = segments.next_if(|_| batch.uncompressed_size() < BATCH_BYTES) {
                 for state in states {
                     let mut value = Output::with_capacity(128);
+
+                    // The argument 0 is the version of the record's format.
                     metadata_cache::record(segment, *state, self.broker.node(), now.wall)
                         .encode(0, &mut value)
                         .map_err(|error| Failure::Metadata(error.to_string()))?;
@@ -175,6 +180,8 @@ impl Context {
         };
         let topics =
             vec![ListOffsetsTopic { name: source.topic.to_owned(), partitions: vec![partition.clone()] }];
+
+        // Replica id -1 asks as a consumer, and `i16::MAX` as the newest version of ListOffsets.
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
 
         if source.leader == self.broker.node() {
@@ -214,7 +221,8 @@ impl Context {
         })
     }
 
-    /// Reads batches of the metadata topic from offset `from`, locally or from the partition's leader.
+    /// Reads batches of the metadata topic, which has this `id`, from offset `from`, locally or from the partition's
+    /// leader.
     async fn fetch(
         &self,
         source: PartitionLeader<'_>,
@@ -225,6 +233,8 @@ impl Context {
             // This yields, because a long load must not keep other tasks waiting.
             self.clock.sleep_ms(0).await;
             let shared = self.broker.led(id, source.index)?.shared;
+
+            // With `true`, the first batch is read even if it is larger than the limit.
             match shared.reader().read(from, shared.reader().ends().high_watermark, READ_BYTES as usize, true)
             {
                 Ok(read) => read.records,
@@ -259,6 +269,8 @@ impl Context {
                 return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
             };
             check(response.error_code)?;
+
+            // A throttled response has no partitions.
             let found = response
                 .responses
                 .into_iter()

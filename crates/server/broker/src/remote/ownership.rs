@@ -145,13 +145,21 @@ impl Context {
     async fn establish_ownership(&self) -> Result<(), Failure> {
         let (store, prefix) = (&*self.tiers.store, &self.tiers.settings.key_prefix);
         let current = self.limits.owner.current(store, prefix).await?;
+
+        // A marker identifies a cluster by topic ids and directory ids. `previous` is the generation of the marker to
+        // replace.
         let mut own = identity(&self.broker.image());
         let previous = match current {
             Some((generation, owner)) => {
                 let has_directory = own.directories.is_empty() || own.shares_directory(&owner);
                 if own.shares_topic(&owner) && has_directory && own.topics.is_subset(&owner.topics) {
+                    // The marker is up to date. `record_claim` only makes sure that the metadata topic has its first
+                    // record.
                     return self.record_claim().await;
                 }
+
+                // A marker with only a directory id in common is this cluster's if the metadata topic was deleted,
+                // which `may_succeed` checks.
                 let is_own =
                     own.shares_topic(&owner) || (own.shares_directory(&owner) && self.may_succeed().await?);
                 if !is_own {
@@ -202,6 +210,7 @@ impl Context {
 
     /// Fails unless this broker may claim a store without a marker.
     async fn check_adoption(&self) -> Result<(), Failure> {
+        // `objects` is `None` if the store has no segments, and otherwise says whether it has objects of this cluster.
         let objects = self.has_own_objects().await?;
         if objects == Some(true) {
             return Ok(());
@@ -213,6 +222,8 @@ impl Context {
             return Err(NotOwner::Unclaimed.into());
         };
 
+        // A record in the metadata topic shows that this cluster has claimed a store before, so this one lacks its
+        // marker.
         for index in (0..count as i32).map(PartitionIndex) {
             if self.metadata_end(id, index).await? > Offset::ZERO {
                 // Another broker may have claimed the store since it was read.
@@ -229,6 +240,8 @@ impl Context {
 
         match objects {
             Some(_) => Err(NotOwner::OtherSegments.into()),
+
+            // Only the one broker that may claim an empty store has a claim record.
             None if self.claim_record().is_some() => Ok(()),
             None => Err(NotOwner::Unclaimed.into()),
         }

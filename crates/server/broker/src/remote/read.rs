@@ -163,7 +163,8 @@ impl PartitionShared {
         found.map(|(found, _)| found)
     }
 
-    /// Runs `read` on the cached parts of the remote log. After a miss, starts whatever a later attempt needs.
+    /// Runs `read` on the cached parts of the remote log, and returns its result with the list of segments that it has
+    /// used. After a miss, starts whatever a later attempt needs.
     fn with_remote<T>(
         &self,
         now: MonoTime,
@@ -183,6 +184,8 @@ impl PartitionShared {
 
         match result {
             Ok(found) => Ok((found, remote)),
+
+            // No known segment has this offset, so the metadata topic is read again.
             Err(Miss::Hole(offset)) => Err(tiers.refresh(self.replica(), offset)),
             Err(Miss::Local(error)) => {
                 self.read_failed(&error);
@@ -192,6 +195,9 @@ impl PartitionShared {
                 tiers.reject(self, id, reason);
                 Err(Delay::Failing)
             }
+
+            // A part is not cached. `true` marks its download as awaited by a read, so that it may queue behind the
+            // running ones.
             Err(_) => {
                 let is_failing = missing.iter().any(|download| tiers.cache.lock().has_failed(download.key()));
                 for download in missing {
@@ -284,7 +290,7 @@ impl TieredStorage {
         is_new
     }
 
-    /// Prefetches from `position` in a span, as far as the settings and the cache allow.
+    /// Prefetches from the byte `position` in a span's segment, as far as the settings and the cache allow.
     fn prefetch(
         &self,
         shared: &PartitionShared,
@@ -299,6 +305,9 @@ impl TieredStorage {
 
         for Span { segment, .. } in std::iter::once(span).chain(later).take(PREFETCH_SEGMENTS_MAX) {
             let end = (position + left).min(segment.size);
+
+            // `None` stands for a segment's indexes rather than a chunk. The indexes come first, because they locate
+            // and verify the chunks.
             let indexes = self.cache.lock().peek((segment.id, None)).cloned();
             let wanted: Vec<_> = match indexes {
                 _ if position >= end => Vec::new(),
@@ -314,6 +323,8 @@ impl TieredStorage {
                     let may_prefetch =
                         cache.may_prefetch(download.size(), now) && !cache.has_failed(download.key());
                     drop(cache);
+
+                    // `false` says that no read awaits the download, so it starts only if it need not queue.
                     if !may_prefetch || !self.download(download, false) {
                         return;
                     }

@@ -73,6 +73,8 @@ impl Context {
         next.sweep_at <= now || (must_retry && next.retry_at <= now)
     }
 
+    /// Compares the partition's folder in the store with the catalog, makes the repairs that the module describes, and
+    /// schedules the next comparison.
     pub(super) async fn reconcile(&self, replica: &Replica) -> Result<(), Failure> {
         let permit = self.housekeeping_permit().await;
         let (shared, reader) = (replica.shared(), replica.shared().reader());
@@ -82,6 +84,8 @@ impl Context {
         // Unlisted segments that fill a hole in the log are added to the catalog.
         let (remote, history, log_start) =
             (self.remote_log(shared)?, reader.history(), reader.ends().log_start);
+
+        // `agrees_until` is the offset at which a segment ends, or diverges from this log's leader epochs.
         let fills_hole = |segment: &&Arc<RemoteSegment>| {
             remote.covered_end(&history, segment.start.max(log_start))
                 < history.agrees_until(segment).min(local_start)
@@ -133,7 +137,8 @@ impl Context {
         Ok(())
     }
 
-    /// Stores gaps in place of lost offsets, one for each segment.
+    /// Stores gaps, which are segments without records, in place of the `lost` offsets, one for each segment. Then
+    /// deletes `request`, the key of the object with which the operator asked for that.
     async fn skip(&self, replica: &Replica, lost: Range<Offset>, request: &str) -> Result<(), Failure> {
         let (shared, store, mut start) = (replica.shared(), &*self.tiers.store, lost.start);
         let history = shared.reader().history();
@@ -146,6 +151,9 @@ impl Context {
                 Some(span) => repeat_if_damaged(|| self.download_indexes(&span.segment)).await?.ok(),
                 None => None,
             };
+
+            // Without those indexes, the gap starts from the previous segment's state, if any, and aborts the open
+            // transactions.
             let (state, open) = match (own, self.remote_log(shared)?.find(&history, start.plus(-1))) {
                 (Some(own), _) => (Some(own), OpenTransactions::Keep),
                 (None, Some(span)) if start > shared.reader().ends().log_start => {
@@ -255,6 +263,9 @@ impl Context {
         let is_orphan = |UnknownSegment { start, objects, segment, damage }: &&UnknownSegment| {
             let is_unneeded = match segment {
                 Some(complete) => complete.end <= log_start,
+
+                // `None` without damage means that the segment lacks an object. With damage, it is complete but
+                // unreadable, and is kept.
                 None => damage.is_none() && has_no_lost_offsets && *start < log_end,
             };
             is_unneeded && objects.values().all(|object| object.modified.0 < modified_before)

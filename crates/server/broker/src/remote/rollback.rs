@@ -109,10 +109,14 @@ impl Context {
         Ok(())
     }
 
-    /// Lists the store and reads the backup. Marks the replica as behind if either shows more than the log.
+    /// Lists the store and reads the backup, and returns what they have beyond the log end. Marks the replica as
+    /// behind if either shows more than the log.
     async fn compare(&self, replica: &Replica) -> Result<Later, Failure> {
         let _permit = self.housekeeping_permit().await;
         self.check_owner().await?;
+
+        // `saved_end` is the end offset in the backup, and `unknown` are the stored segments that the metadata topic
+        // does not list.
         let saved_end = self.saved_end(replica).await?;
         let unknown = self.list_unknown(replica).await?.0;
 

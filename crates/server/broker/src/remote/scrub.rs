@@ -90,6 +90,8 @@ impl Context {
         let (shared, prefix) = (replica.shared(), &self.tiers.settings.key_prefix);
         let (history, log_start) = (shared.reader().history(), shared.reader().ends().log_start);
         let listed = self.listed_log(shared)?;
+
+        // A segment is needed if it has offsets of this log's history above the log start offset.
         let is_needed =
             |segment: &&Arc<RemoteSegment>| history.agrees_until(segment) > segment.start.max(log_start);
         let segments: Vec<_> = listed.after(log_start).filter(is_needed).cloned().collect();
@@ -118,6 +120,8 @@ impl Context {
             let [log, indexes, manifest] = ObjectKind::ALL.map(|kind| segment.key(prefix, kind));
             let suspect = suspects.get(&segment.id);
             let is_described = sizes.contains_key(indexes.as_str()) && sizes.contains_key(manifest.as_str());
+
+            // The result is the segment's damage, if any, and the chunk in which it was found.
             let (damage, chunk) = match sizes.get(log.as_str()) {
                 None => (Some(StoreError::NotFound(log)), None),
                 Some(size) if *size != segment.size => (
@@ -179,7 +183,8 @@ impl Context {
         Ok((repeat_if_damaged(|| indexes.download_chunk(store, prefix, chunk)).await?.err(), Some(chunk)))
     }
 
-    /// Writes a segment's indexes and manifest again. The inner error is why that is impossible.
+    /// Writes a segment's indexes and manifest again, because of `damage` to them. The inner error is why that is
+    /// impossible, and the outer one is a failure that says nothing about the segment.
     async fn rebuild(
         &self,
         replica: &Replica,
@@ -196,6 +201,8 @@ impl Context {
             Some(span) => repeat_if_damaged(|| self.download_indexes(&span.segment)).await?.ok(),
             None => None,
         };
+
+        // The damage stays if that state is missing, or if the segment diverges from this log's leader epochs.
         if (previous.is_none() && segment.start > log_start) || history.agrees_until(segment) < segment.end {
             return Ok(Err(damage));
         }

@@ -101,6 +101,7 @@ impl PartitionShared {
             remote.covered_end(&reader.history(), ends.local_log_start)
         });
 
+        // These are the closed segments that are not uploaded yet, each with whether its upload is due.
         let closed = remote
             .as_ref()
             .and_then(|remote| reader.pending_uploads(remote, &tiering, now).ok())

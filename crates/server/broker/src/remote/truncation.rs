@@ -90,8 +90,12 @@ impl Context {
         self.broker.image().topic_by_name(METADATA_TOPIC).is_some()
     }
 
+    /// Returns the last place at or below `offset` at which the log can be truncated without splitting a stored
+    /// segment. The cut has a `start`, the state from which the log restarts, only if no local record would remain.
     async fn plan_cut(&self, replica: &Replica, offset: Offset) -> Result<Cut, Failure> {
         replica.check_leads(&self.broker)?;
+
+        // Without `__remote_log_metadata`, no segment is listed that could be split.
         if !self.has_metadata_topic() {
             return Ok(Cut { offset, start: None });
         }
@@ -122,6 +126,8 @@ impl Context {
         Ok(Cut { offset: last.end, start: Some(start) })
     }
 
+    /// Moves the stored segments that reach beyond the truncated log's end to the quarantine, whether or not the
+    /// metadata topic lists them.
     async fn quarantine_truncated(&self, replica: &Replica) -> Result<(), Failure> {
         if !self.has_metadata_topic() {
             return Ok(());

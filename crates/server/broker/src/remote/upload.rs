@@ -57,6 +57,7 @@ impl Context {
 
     /// Uploads the next segment that is due, or retries `attempt`. Returns whether a segment was uploaded.
     async fn upload_next(&self, replica: &Replica, attempt: &mut Option<Attempt>) -> Result<bool, Failure> {
+        // A comparison of the log with the store that was postponed must be made before anything is uploaded.
         self.compare_before_upload(replica).await?;
         if self.next_upload(replica)?.is_none() {
             return Ok(false);
@@ -94,6 +95,8 @@ impl Context {
             return Err(Failure::Obsolete);
         }
         tracing::debug!(partition = %replica.shared().name(), start = %local.start, end = %local.end, "uploaded a segment");
+
+        // The upload has succeeded even if retention fails. Each round applies retention again.
         self.apply_retention(replica).await.or(Ok(())).map(|()| true)
     }
 
@@ -120,6 +123,8 @@ impl Context {
         self.tiers.catalog.lock().state_of(segment)
     }
 
+    /// Stores a segment's three objects: its log, its indexes, and last its manifest. The attempt keeps the indexes
+    /// and the manifest in `descriptions`, so that a retry stores the same bytes.
     async fn store_objects(&self, replica: &Replica, attempt: &mut Attempt) -> Result<(), Failure> {
         let Attempt { segment, descriptions } = attempt;
         let (store, settings) = (&self.tiers.store, &self.tiers.settings);
@@ -136,6 +141,8 @@ impl Context {
         } else {
             let mut upload = store.begin_upload(&key(ObjectKind::Log)).await?;
             let mut in_flight = upload.put_part(first);
+
+            // Each part is read and started while the previous one is still in flight.
             while let Some(part) = self.next_part(replica, &mut source).await? {
                 std::mem::replace(&mut in_flight, upload.put_part(part)).await?;
             }

@@ -40,6 +40,9 @@ impl ReplicaManager {
         for (index, partition) in &topic.partitions {
             if let Some(handle) = self.broker.hosted(topic.id, *index) {
                 let leader_and_isr = self.publish_leader_state(&handle.shared, partition, &config);
+
+                // `set_tiering` returns the previous setting, so the two arms are for tiering that was just enabled,
+                // and just disabled.
                 match (handle.shared.reader().set_tiering(config.tiering), config.tiering) {
                     (None, Some(_)) => {
                         // The cluster may have been rolled back to a time before the topic was tiered.
@@ -88,6 +91,8 @@ impl ReplicaManager {
         let is_elected = leader_and_isr.leads() && !shared.leads();
         let tiers = self.broker.tiered_storage().filter(|_| shared.reader().tiering().is_some());
         let is_unclean = is_elected && partition.leader_recovery_state == LeaderRecoveryState::Recovering;
+
+        // The controller marks a leader as recovering after an unclean election.
         if is_unclean {
             shared.log_dir().losses.note_unclean_election(shared);
         }
@@ -142,6 +147,8 @@ impl ReplicaManager {
         LeaderAndIsr { role, writer: config.writer, is_relayed: config.is_relayed, ..leader_and_isr }
     }
 
+    /// Returns the settings of a topic's partitions: its configs over the broker's defaults, adjusted if a cluster
+    /// mirror writes the topic. A retention of -1 is unlimited.
     pub(super) fn partition_config(&self, image: &Image, topic: &Topic) -> PartitionConfig {
         let mut overrides = to_properties(&image.topic_config(&topic.name));
         // A controller of another version may have accepted a value that this node does not. The other configs must

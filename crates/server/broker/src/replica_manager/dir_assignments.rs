@@ -68,6 +68,7 @@ impl Assignments {
 
     /// Sends the pending assignments, if this broker is registered and no request is in flight.
     pub(super) fn submit(&self, now: Now) {
+        // The broker has the default epoch until its registration is accepted.
         let is_registered = self.broker.producer_ids().epoch() != BrokerEpoch::default();
         let request = {
             let mut state = self.state();
@@ -81,6 +82,7 @@ impl Assignments {
                 return;
             }
 
+            // One request takes the first `REQUEST_MAX` assignments, and the rest stay pending.
             let rest = state.pending.keys().nth(REQUEST_MAX).copied();
             let rest = rest.map(|rest| state.pending.split_off(&rest)).unwrap_or_default();
             state.in_flight = std::mem::replace(&mut state.pending, rest);

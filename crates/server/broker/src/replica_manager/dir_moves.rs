@@ -47,6 +47,9 @@ impl ReplicaManager {
     /// Starts moving a replica to the log directory `path`. The errors are those of AlterReplicaLogDirs.
     fn try_alter(&mut self, topic: &str, index: i32, path: &str, now: Now) -> Result<(), ErrorCode> {
         let name = TopicPartition::new(topic, index);
+
+        // The future replica's folder has a longer name than the current one, which must still fit the file system's
+        // limit.
         if name.renamed_dir(DirKind::Future, Uuid::ZERO).len() > NAME_MAX {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
@@ -94,6 +97,8 @@ impl ReplicaManager {
         dirs.into_iter().find(|dir| self.broker.log_dir_facts(dir.path()).absolute == Path::new(path))
     }
 
+    /// Creates the future replica in `target`, and registers the move for the mover threads. `deleted_path` is the
+    /// name that the current replica's folder gets in the swap.
     fn begin_move(
         &mut self,
         handle: PartitionHandle,
@@ -219,6 +224,7 @@ impl ReplicaManager {
                 .topic_of(&future)
                 .and_then(|topic| self.broker.hosted(topic, future.topic_partition.partition));
 
+            // The current replica may be in the offline directory, so the future replica is left as it is.
             if hosted.is_none() && self.broker.offline_log_dir_count() > 0 {
                 continue;
             }

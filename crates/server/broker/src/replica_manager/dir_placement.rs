@@ -22,9 +22,10 @@ impl ReplicaManager {
         self.is_published && !known.is_some_and(|partition| self.is_assigned_here(partition))
     }
 
-    /// Returns the directory for a new log: the one that AlterReplicaLogDirs requested, else the one in the
-    /// metadata, else the one with the fewest partitions, avoiding cordoned and full ones. Returns `None` if
-    /// the log may be in an offline directory.
+    /// Returns the index in `dirs` of the directory for a new log: the one that AlterReplicaLogDirs requested, else
+    /// the one `assigned` in the metadata, else the one with the fewest partitions, avoiding cordoned and full ones.
+    /// Returns `None` if the log may be in an offline directory. `is_new` says that the partition was assigned to this
+    /// broker while it was running.
     pub(super) fn choose_dir(
         &mut self,
         assigned: DirectoryId,

@@ -215,6 +215,8 @@ impl ReplicaManager {
             }
             _ => dir.id(),
         };
+
+        // Only a directory that differs from the metadata is reported. `None` withdraws a pending report.
         self.assignments.set(shared.replica(), wanted.filter(|_| wanted != assigned));
     }
 

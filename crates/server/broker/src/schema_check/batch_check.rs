@@ -48,7 +48,8 @@ impl BatchCheck {
         Self { topic, stage, looked_up: BTreeMap::new(), arrival: None }
     }
 
-    /// Advances the check. If the result is pending, `waker` is woken when the check can go on.
+    /// Advances the check. If the result is pending, `waker` is woken when the check can go on. A check either reads
+    /// the records' schema ids and looks up the unknown ones, or sends the records' bodies to the registry.
     pub(crate) fn poll(&mut self, batch: &Bytes, waker: &Waker, now: MonoTime) -> Poll<()> {
         loop {
             self.stage = match &self.stage {
@@ -57,6 +58,8 @@ impl BatchCheck {
                     Err(NeedsLookup(used)) => Stage::AwaitingId(used),
                 },
                 Stage::AwaitingId(used) => {
+                    // `since` numbers the first lookup that begins after the batch's arrival. An earlier negative
+                    // verdict does not count.
                     let since = *self.arrival.get_or_insert_with(|| self.topic.next_lookup());
                     match ready!(self.topic.poll_lookup(*used, since, waker, now)) {
                         Ok(verdict) => {

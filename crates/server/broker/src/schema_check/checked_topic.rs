@@ -173,6 +173,9 @@ impl CheckedTopic {
     ) -> Poll<Result<BodyResult, Unavailable>> {
         let registry = self.registry()?;
         let mut state = self.state.lock();
+
+        // `outage` is the last call's failure, but only on a topic that merely counts invalid records, and so need not
+        // wait for the registry.
         let outage = self.outage_to_skip(&state);
 
         // During an outage, one call at a time finds out whether it has ended.
@@ -208,6 +211,8 @@ impl CheckedTopic {
             batch: batch.clone(),
         };
         registry.check_bodies(check, Box::new(done));
+
+        // During an outage the batch does not wait for this call, which only probes the registry.
         Poll::Ready(outage.map_or(Ok(destination), Err))
     }
 

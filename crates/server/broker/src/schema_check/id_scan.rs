@@ -73,7 +73,9 @@ impl<'a> IdScan<'a> {
         Ok(BodyVerdict::Checked { bad_records: self.bad_records, omitted: self.omitted })
     }
 
-    /// Returns whether a key or value is valid, and lists the record if it is known not to be.
+    /// Returns whether a key or value is valid, and lists the record, which has this `index` in the batch, if it is
+    /// known not to be. The error names an id that must be looked up first. A null passes, and so does a part that the
+    /// topic does not validate.
     #[inline]
     fn passes(&mut self, index: i32, record: &Record, part: Part) -> Result<bool, NeedsLookup> {
         let Some(strategy) = self.topic.strategy(part) else { return Ok(true) };
@@ -105,6 +107,8 @@ impl<'a> IdScan<'a> {
                 Ok(false)
             }
             None if self.cache_allows(used, &frame) => Ok(true),
+
+            // The batch has failed already, so this id is not looked up, and its record is not listed.
             None if self.has_unregistered_id => Ok(false),
             None => Err(NeedsLookup(used)),
         }

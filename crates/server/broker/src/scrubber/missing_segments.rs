@@ -23,6 +23,8 @@ pub(super) struct MissingSegments {
 }
 
 impl MissingSegments {
+    /// Looks for a removed segment file in each log, if a check is due. A file counts as removed only if two checks in
+    /// a row miss it, so a first miss brings the next check forward.
     pub(super) fn check(&mut self, broker: &Broker, now: Now) {
         if now.mono < self.next_check {
             return;

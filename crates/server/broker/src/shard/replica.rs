@@ -129,6 +129,7 @@ struct PendingAppend {
 }
 
 impl HostedReplica {
+    /// Creates a replica from the log that the shard adopts, in the role that `adopt` gives it.
     pub(super) fn new(adopt: Adopt, now: Now) -> Self {
         let durability = durability_of(&adopt.config);
         adopt.shared.set_durability(durability);
@@ -168,6 +169,8 @@ impl HostedReplica {
         };
 
         hosted.use_journal();
+
+        // On a follower, `become_leader` does nothing.
         hosted.become_leader(now);
         hosted.update_relay();
         hosted.advance_high_watermark();
@@ -287,15 +290,21 @@ impl HostedReplica {
         match staged {
             Ok(appended) => {
                 let needed = appended.last_offset.next();
+
+                // A transaction on a topic with `flush.messages=1` depends on this batch of an internal topic, so the
+                // log must be fsynced up to here.
                 if self.is_internal && self.shared.is_of_durable_transaction(&batch) {
                     self.sync_end = self.log.staged_end();
                 }
+
+                // `relayed` is set if the partition replicates through the object store.
                 if self.relayed.is_some()
                     && let Appender::Producer(part) = &mut appender
                 {
                     part.await_relay();
                 }
 
+                // The staged batches count as markers only while they include no other batch.
                 self.staged = match appender {
                     Appender::Marker(_) => self.staged.or(Some(Content::Markers)),
                     _ => Some(Content::Records),

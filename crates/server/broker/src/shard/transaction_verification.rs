@@ -115,6 +115,9 @@ impl Shard {
         effects: &mut Effects,
     ) {
         let Some(mut waiting) = self.verifications.0.remove(&(slot, producer.id)) else { return };
+
+        // If a marker has arrived since the coordinator was asked, its result may be about a transaction that has
+        // ended.
         let result = match waiting.has_ended {
             true => Err(AppendRefusal::of(ErrorCode::INVALID_TXN_STATE)),
             false => result,
@@ -125,6 +128,8 @@ impl Shard {
         if result.is_ok() {
             self.abort_earlier_epoch(slot, producer, now, effects);
         }
+
+        // A replica is parked while another thread works on its files, and `handle` defers its operations meanwhile.
         if self.parked.contains_key(&slot) {
             self.verifications.0.insert((slot, producer.id), waiting);
             return self.handle(Op::Verified(slot, producer, result), now, effects);
@@ -144,6 +149,7 @@ impl Shard {
         {
             match &result {
                 Ok(()) if self.has_sequence_gap(slot, &verification) => {
+                    // If the gap was left by a rejected batch, this batch gets the same retriable error.
                     let earlier =
                         self.get(slot).and_then(|replica| replica.earlier_rejection(&append.appender, now));
                     let refusal =

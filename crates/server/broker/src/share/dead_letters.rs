@@ -138,6 +138,8 @@ pub(super) fn destination(broker: &Broker, name: &str) -> Result<(TopicId, Topic
             return Err(format!("topic {name} does not exist; create it with {OPT_IN}=true"));
         }
         let configs = vec![CreatableTopicConfig { name: OPT_IN.to_owned(), value: Some("true".to_owned()) }];
+
+        // The value -1 selects the cluster's default.
         broker.create_topic(CreatableTopic {
             name: name.to_owned(),
             num_partitions: -1,

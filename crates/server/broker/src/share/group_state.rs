@@ -95,8 +95,9 @@ impl ShareGroup {
         }
     }
 
-    /// Initializes state at the given start offsets, and records that in the group. The start offsets of
-    /// other partitions are set by their first fetch.
+    /// Initializes state at the given start offsets, and records that in the group. Partitions that were added to a
+    /// topic that the group already reads start at 0, and the start offsets of other partitions are set by their first
+    /// fetch. `then` gets each partition's outcome.
     pub(crate) fn initialize(
         &self,
         initialization: Initialization,
@@ -119,7 +120,8 @@ impl ShareGroup {
             }
 
             // The added partitions start at offset 0. That is set by a write, which never moves the start offset back,
-            // whereas a late duplicate of an initialization with an offset would.
+            // whereas a late duplicate of an initialization with an offset would. The written state has no leader
+            // epoch (-1), no complete records and no batches.
             let from_start =
                 |_| Operation::Write(::share::state::State::new(state_epoch, -1, 0, 0, Vec::new()));
             group.clone().run(added, from_start, timeout_ms, move |written| {
@@ -145,8 +147,8 @@ impl ShareGroup {
         });
     }
 
-    /// Deletes the state of these topics, or of all. The result has each topic that had state, with its first
-    /// error.
+    /// Deletes the state of these topics, or of all for `None`. `then` gets each topic that had state, with its first
+    /// error, or `None` if it was deleted.
     pub(crate) fn delete_state(
         &self,
         topics: Option<Vec<TopicId>>,

@@ -134,7 +134,8 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    /// Starts to load the state of a partition that this broker leads.
+    /// Starts to load the state of a partition that this broker leads. Completions go to `queue` with `generation`,
+    /// which tells them from those of an earlier delivery of the same share partition.
     pub(super) fn open(
         key: Key,
         generation: u64,
@@ -225,6 +226,10 @@ impl Delivery {
     }
 
     /// Handles a completion. Returns the requests whose acknowledgements are now stored.
+    ///
+    /// A load has up to four steps: the summary is read (`Summarized`), the state is read in the stored leader epoch
+    /// (`Inspected`), it is stored without the offsets that this log has lost (`Lowered`), and it is read in this
+    /// leader's epoch, which fences earlier leaders (`Loaded`).
     pub(super) fn complete(&mut self, completion: Completion, services: &mut Services<'_>) -> Vec<u64> {
         let now = services.now;
         match completion {
@@ -279,6 +284,8 @@ impl Delivery {
                 }
             }
             Completion::DeadLettered(_, code) => self.dead_letters_failed(&code.to_string(), now),
+
+            // The worker serves the waiting fetches after any completion, so nothing is left to do here.
             Completion::LogChanged => {}
         }
         Vec::new()
@@ -344,6 +351,7 @@ impl Delivery {
             services.broker.health().dead_letters.add_lost(&self.address.key.group, lost);
         }
 
+        // These two times hold back the next writes, and are cleared once they have passed.
         for after in [&mut self.write_after, &mut self.dead_letter_after] {
             after.take_if(|after| *after <= now.mono);
         }

@@ -88,7 +88,9 @@ impl Read {
     }
 }
 
-/// Reads from an offset, in either tier.
+/// Reads batches from `offsets`, in the local log or in tiered storage. With `min_one_batch`, the first batch may
+/// exceed `max_bytes`. With `with_aborted`, the result lists the aborted transactions. `Read::Delayed` means that
+/// tiered storage cannot serve the read yet.
 pub(super) fn read(
     log: &PartitionShared,
     offsets: Range<i64>,
@@ -99,8 +101,11 @@ pub(super) fn read(
     let (from, up_to) = (Offset(offsets.start), Offset(offsets.end));
     let records = match log.reader().read(from, up_to, max_bytes, min_one_batch) {
         Ok(read) => read.records,
+
+        // The offset may be in tiered storage, which is checked below.
         Err(ReadError::OffsetOutOfRange { .. }) => None,
         Err(ReadError::Storage(error)) => {
+            // The scrubber is asked to verify the batches from this offset soon.
             log.suspect(from);
             return Err(log.read_failed(&error));
         }
@@ -161,7 +166,8 @@ pub(super) struct ShareRead<'a> {
 }
 
 impl ShareRead<'_> {
-    /// Acquires records for a fetch. Returns the batches that contain the acquired records, if there are any.
+    /// Acquires records for a fetch. Returns the batches that contain the acquired records, if there are any. With
+    /// `min_one_batch`, the first batch may exceed `max_bytes`.
     pub(super) fn acquire(
         &mut self,
         acquisition: &mut Acquisition,
@@ -169,6 +175,8 @@ impl ShareRead<'_> {
         min_one_batch: bool,
     ) -> Result<Option<Piece>, ErrorCode> {
         let end = readable_end(self.log, self.partition);
+
+        // `next_offset` is the first offset, from its argument on, that can be acquired.
         let Some(mut cursor) = self.partition.next_offset(0).filter(|from| *from < end) else {
             return Ok(None);
         };
@@ -188,6 +196,7 @@ impl ShareRead<'_> {
             })
             .collect();
 
+        // `used` is the range of bytes from the first to the last batch with acquired records.
         let mut used: Option<Range<usize>> = None;
         for batch in LogBatches::new(&piece) {
             let offered = batch.and_then(|batch| {
@@ -209,6 +218,8 @@ impl ShareRead<'_> {
 
             let (batch, is_acquired) = match offered {
                 Ok(offered) => offered,
+
+                // The records that are already acquired are delivered, and a later fetch meets the error.
                 Err(_) if used.is_some() => break,
                 Err(error) => return Err(unreadable(self.log, cursor, &error)),
             };
@@ -225,7 +236,8 @@ impl ShareRead<'_> {
         Ok(used.map(|bytes| slice(&piece, bytes)))
     }
 
-    /// Offers the offsets from `cursor` to the end of a batch. Returns whether any were acquired.
+    /// Offers the offsets from `cursor` to the end of a batch, whose bytes are in `piece`. `is_aborted` says whether
+    /// the batch belongs to an aborted transaction. Returns whether any offsets were acquired.
     fn offer(
         &mut self,
         piece: &Piece,
@@ -239,6 +251,8 @@ impl ShareRead<'_> {
             verified(piece, batch)?;
         }
 
+        // `skip` archives the offsets that have nothing to deliver, and `admit` returns those that fit the window of
+        // records in flight.
         let first = batch.first_offset.unwrap_or(cursor).max(cursor);
         self.partition.skip(cursor..first);
         if batch.has_no_data || is_aborted {
@@ -247,6 +261,7 @@ impl ShareRead<'_> {
         }
         let offsets = self.partition.admit(first..batch.end_offset);
 
+        // With `share.delivery.time.header`, a record is delayed until the time in that header, in ms since the epoch.
         if let Some(header) = self.partition.settings().time_header.clone()
             && self.partition.has_undelivered(offsets.clone())
         {

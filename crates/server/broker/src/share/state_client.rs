@@ -97,6 +97,8 @@ impl StateClient {
         if self.ready.is_empty() {
             return;
         }
+
+        // If persistence is disabled, every call succeeds at once, with an empty state.
         if !is_state_stored(&broker.config()) {
             return self.ready.drain(..).for_each(|call| (call.on_outcome)(Ok(State::default())));
         }

@@ -71,6 +71,8 @@ pub(super) fn encode_request<'a>(
         ApiKey::DELETE_SHARE_GROUP_STATE => request!(
             DeleteShareGroupState, delete::{DeleteShareGroupStateRequest, DeleteStateData}, Operation::Delete => {}
         ),
+
+        // The fifth API is ReadShareGroupStateSummary.
         _ => request!(
             ReadShareGroupStateSummary, summarize::{ReadShareGroupStateSummaryRequest, ReadStateSummaryData},
             Operation::ReadSummary => { leader_epoch: 0 }
@@ -125,7 +127,8 @@ pub(crate) fn encode_response(
         ($api:ident, $module:ident::{$response:ident, $topic:ident}, $state:pat => {$($field:ident: $value:expr),*}) => {{
             let partitions = outcomes.map(|((topic, index), outcome)| {
                 let (error_code, error_message) = code_and_message(outcome.as_ref().map(drop).map_err(Refusal::clone));
-                // An error result has the defaults of its message.
+                // An error result has the defaults of its message: epochs and start offset 0, and an unknown count
+                // (-1).
                 let $state = outcome.unwrap_or_else(|_| State::new(0, 0, 0, -1, Vec::new()));
                 (topic.0, $module::PartitionResult { partition: index.0, error_code, error_message, $($field: $value),* })
             });
@@ -148,6 +151,8 @@ pub(crate) fn encode_response(
         ApiKey::DELETE_SHARE_GROUP_STATE => {
             response!(DeleteShareGroupState, deleted::{DeleteShareGroupStateResponse, DeleteStateResult}, _ => {})
         }
+
+        // The fifth API is ReadShareGroupStateSummary.
         _ => response!(
             ReadShareGroupStateSummary, summary::{ReadShareGroupStateSummaryResponse, ReadStateSummaryResult},
             state => {
@@ -184,6 +189,7 @@ pub(super) fn decode_response(response: &Response) -> BTreeMap<TopicIdPartition,
         Response::WriteShareGroupState(response) => outcomes!(response, result => State::default()),
         Response::DeleteShareGroupState(response) => outcomes!(response, result => State::default()),
         Response::ReadShareGroupState(response) => {
+            // This response has neither the leader epoch nor the count of complete records, so both are -1.
             outcomes!(response, result => State::new(result.state_epoch, -1, result.start_offset, -1, from_wire_batches!(result.state_batches)))
         }
         Response::ReadShareGroupStateSummary(response) => outcomes!(response, result => {

@@ -113,6 +113,8 @@ impl ShareWorker {
 
     /// Handles all of `events`, and the timers that are due.
     pub fn run(&mut self, events: &mut Vec<Event>, now: Now) {
+        // The worker learns of its broker from metadata events. Without a broker, it drops its timers, calls and
+        // events.
         for Event(message) in events.iter() {
             if let Message::Metadata(broker, _) = message {
                 self.broker = broker.clone();
@@ -161,6 +163,8 @@ impl ShareWorker {
         self.timers.first().map(|(at, _)| *at).into_iter().chain(self.state_client.next_timeout()).min()
     }
 
+    /// Handles one message. A *delivery* is one share partition that this broker leads; those that may have news for
+    /// their waiting fetches are added to `touched`.
     fn handle(&mut self, broker: &Broker, message: Message, now: Now) {
         match message {
             Message::Request(request) => self.begin(broker, *request, now),
@@ -182,6 +186,7 @@ impl ShareWorker {
                 }
             }
             Message::Completed(key, generation, completion) => {
+                // A completion with another generation belongs to an earlier delivery of this share partition.
                 let Some(delivery) =
                     self.deliveries.get_mut(&key).filter(|delivery| delivery.generation() == generation)
                 else {
@@ -193,6 +198,8 @@ impl ShareWorker {
                     decompressors: &mut self.decompressors,
                     now,
                 };
+
+                // These requests' acknowledgements are now stored, so they get no error.
                 for request in delivery.complete(completion, &mut services) {
                     self.acknowledged(broker, request, key.topic_partition(), None, now);
                 }

@@ -32,7 +32,8 @@ pub(crate) struct AddPartitionRequest {
 }
 
 impl AddPartitionRequest {
-    /// Sends the request to the transaction's coordinator, local or remote.
+    /// Sends the request to the transaction's coordinator, local or remote. `on_response` gets the resulting error
+    /// code.
     pub(crate) fn send(self, broker: &Broker, on_response: OnWritten) {
         if self.id.is_empty() {
             return on_response(ErrorCode::INVALID_REQUEST);
@@ -46,6 +47,8 @@ impl AddPartitionRequest {
             return on_response(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
 
+        // The reply also says whether the producer writes only ordinary topics, those without `flush.messages=1`. That
+        // decides whether its committed offsets need an fsync.
         let note_writes = self.note_writes(broker);
         if coordinator != broker.node() {
             let request = Request::AddPartitionsToTxn(self.request());

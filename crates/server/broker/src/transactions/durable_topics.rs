@@ -136,7 +136,8 @@ impl DurableTopics {
         !are_unsynced
     }
 
-    /// Returns whether a transaction in this batch of the coordinator has a durable partition.
+    /// Notes which producers in this batch of the transaction coordinator write durable topics. Returns whether a
+    /// transaction in the batch has a durable partition, and also true, to be safe, if the batch cannot be read.
     fn note_transactions(&self, batch: &Bytes) -> bool {
         let Ok(records) = Records::new(batch, &mut Decompressors::default(), BATCH_LIMIT) else {
             return true;
@@ -144,6 +145,8 @@ impl DurableTopics {
 
         let names = self.names.read();
         let mut producers = self.producers.lock();
+
+        // Forgetting producers is safe, because the offsets of an unknown producer are synced.
         if producers.len() >= PRODUCERS_MAX {
             producers.clear();
         }
@@ -165,6 +168,7 @@ impl DurableTopics {
                 producers.insert(producer, Writes::DurableTopics);
                 has_durable = true;
             } else if value.transaction_status == State::PrepareCommit as i8 {
+                // A transaction that is being committed can get no more partitions, so it has only ordinary ones.
                 producers.entry(producer).or_insert(Writes::OrdinaryTopics);
             }
         }

@@ -87,6 +87,8 @@ impl LostMarkers {
         self.suspects.lock().values().map(|suspect| suspect.seen_at).min()
     }
 
+    /// Returns the health findings about transactions that hang because no coordinator knows them, and about those
+    /// that were recently aborted for that reason.
     pub(crate) fn findings(&self, broker: &Broker, now: MonoTime) -> Vec<Finding> {
         // A transaction that ends normally is denied too, but is gone in the next round.
         let round_ms = i64::from(broker.config().transaction_abort_timed_out_transaction_cleanup_interval_ms);
@@ -239,6 +241,8 @@ fn end(broker: &Broker, open: OpenInPartition, verdict: Verdict, now: Now) {
     ops.submit();
 }
 
+/// Asks every broker that leads a partition of `__transaction_state` for its verdicts on the open transactions in
+/// `asked`. A broker that does not respond counts with an empty response.
 fn ask_coordinators(broker: &Arc<Broker>, mut asked: Vec<OpenInPartition>, now: MonoTime) {
     let image = broker.image();
     asked.retain(|open| image.topic_by_id(open.partition.0).is_some());

@@ -45,6 +45,9 @@ pub(super) fn write(
     let fallback = remaining.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect();
     let parts = gather(fallback, move |codes: Vec<ErrorCode>| {
         let fenced = codes.contains(&ErrorCode::TRANSACTION_COORDINATOR_FENCED);
+
+        // INVALID_PRODUCER_EPOCH means that a partition already has a later transaction of the producer, and needs no
+        // marker.
         let is_overtaken = codes.contains(&ErrorCode::INVALID_PRODUCER_EPOCH);
         let written = partitions.into_iter().zip(codes).filter(|(_, code)| is_done(*code));
         let done = written.map(|(partition, _)| partition).collect();
@@ -118,6 +121,8 @@ fn marker_of(ending: &Ending) -> Marker {
     }
 }
 
+/// Sends one WriteTxnMarkers to `node`, and completes each partition's part with its error code. A part that gets no
+/// result is dropped, and so counts as not written.
 fn send_markers(
     broker: &Broker,
     node: NodeId,

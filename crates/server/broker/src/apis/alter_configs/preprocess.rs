@@ -176,6 +176,8 @@ fn apply(proposed: &mut Properties, change: &ConfigChange<'_>) -> Outcome {
                 match (operation, entries.iter().position(|old| *old == entry)) {
                     (APPEND, None) => entries.push(entry),
                     (SUBTRACT, Some(position)) => drop(entries.remove(position)),
+
+                    // Appending an entry that is present, or subtracting one that is absent, changes nothing.
                     _ => {}
                 }
             }

@@ -107,6 +107,8 @@ fn validate(
     let header = only_batch(&batch, request.context.header.api_version)
         .map_err(|refused| AppendRefusal::from(*refused))?;
 
+    // A transactional batch may have to be verified: the coordinator must confirm that the partition is in the
+    // transaction, or add it.
     let verification = match (header.attributes().is_transactional(), request.transactional_id) {
         (false, _) => None,
         (true, None) => return Err(AppendRefusal::of(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)),

@@ -151,7 +151,8 @@ impl HostedReplica {
         }
     }
 
-    /// Appends the leader's batches, and follows its high watermark and log start offset.
+    /// Appends the leader's batches, and follows its high watermark and log start offset. `on_followed` is told later
+    /// when the new log start offset has taken effect.
     fn replicate(
         &mut self,
         batches: Bytes,
@@ -168,7 +169,11 @@ impl HostedReplica {
 
         // Without space, the batches are not appended, but the log start offset still advances, which frees some.
         let has_space = batches.is_empty() || self.dir.admits(batches.len(), self.is_internal);
+
+        // A transaction on a topic with `flush.messages=1` needs its batches in internal topics fsynced too.
         let must_sync = has_space && self.is_internal && self.shared.is_of_durable_transaction(&batches);
+
+        // An empty log moves back to the base offset of the first batch, if the leader's log starts inside that batch.
         let is_moved = has_space && self.log.begin_with(&batches, now)?;
         if has_space
             && !batches.is_empty()
@@ -201,6 +206,7 @@ impl HostedReplica {
             self.awaits_log_start = Some(on_followed.listener.clone());
         }
 
+        // A moved log counts as truncated, so that the fetcher writes the checkpoints.
         Ok(match (has_space, is_moved) {
             (false, _) => Followed::Refused,
             (true, true) => Followed::Truncated,

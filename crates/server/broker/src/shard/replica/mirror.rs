@@ -175,6 +175,8 @@ impl HostedReplica {
         Ok(is_cut)
     }
 
+    /// Follows the source's `log_start`, and appends its `batches` unchanged. Returns whether the log was empty and
+    /// had to move back to the first batch's base offset, after which the checkpoints must be written.
     fn append_copy(&mut self, batches: Bytes, log_start: Offset, now: Now) -> Result<bool, MirrorError> {
         let before = self.ends();
         // The log start offset advances first, because that frees space.
@@ -191,11 +193,15 @@ impl HostedReplica {
         if !self.meets_min_isr() {
             return Err(MirrorError::NotEnoughReplicas);
         }
+
+        // `false` denies the copy the space that is reserved for internal topics.
         if !self.dir.admits(batches.len(), false) {
             return Err(MirrorError::NoSpace);
         }
 
         let is_moved = self.log.begin_with(&batches, now)?;
+
+        // The first argument is the highest epoch that a batch may have.
         self.stage_unchanged(LeaderEpoch(self.leader_and_isr.epoch.0 - 1), batches, now)?;
         if is_moved {
             // The copy begins inside the first batch.

@@ -84,12 +84,15 @@ impl ShareWorker {
 
         let request = &pending.request;
         for (partition, batches) in partitions {
+            // A ShareFetch lists partitions without acknowledgements too, and those need no result here.
             if request.fetch.is_some() && batches.as_ref().is_ok_and(Vec::is_empty) {
                 continue;
             }
             let result = batches
                 .map_err(Refusal::of)
                 .and_then(|batches| self.acknowledge(broker, id, request, partition, &batches, now));
+
+            // `true` means that the acknowledgements are applied, but not stored yet.
             if result == Ok(true) {
                 pending.unconfirmed.insert(partition);
             }
@@ -251,7 +254,8 @@ impl ShareWorker {
         }
     }
 
-    /// Applies one partition's acknowledgements. Returns whether the request must wait for a write of the state.
+    /// Applies one partition's acknowledgements. Returns whether the request, which has this `id`, must wait for a
+    /// write of the state.
     fn acknowledge(
         &mut self,
         broker: &Broker,
@@ -277,6 +281,8 @@ impl ShareWorker {
         self.touched.insert(key);
         delivery.check_leadership(broker);
         delivery.failure.clone().map_or(Ok(()), Err)?;
+
+        // Expired locks, and records below the log start offset, are dropped before the acknowledgements apply.
         delivery.advance(now);
         delivery.partition.as_mut().ok_or_else(not_loaded)?.acknowledge(
             &request.member.id,
@@ -286,6 +292,8 @@ impl ShareWorker {
         Ok(delivery.confirm_when_stored(id))
     }
 
+    /// Registers the request with each partition of its session, and tries to acquire records. A request that fetches
+    /// nothing, or whose session is gone, gets its response at once.
     fn start_fetch(&mut self, broker: &Broker, id: u64, mut pending: PendingRequest, now: Now) {
         let request = &pending.request;
         let is_fetching =
@@ -321,6 +329,7 @@ impl ShareWorker {
             }
         }
 
+        // The request does not wait if a partition has another leader now, or if no partition can be fetched.
         if has_moved || pending.fetching.is_empty() {
             pending.deadline = now.mono;
         }
@@ -347,7 +356,8 @@ impl ShareWorker {
         self.deliveries.get_mut(key).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)
     }
 
-    /// Fills the response with records and errors. Returns whether the response has any.
+    /// Fills the response with records and errors for the share partitions `keys`. Returns whether the response has
+    /// any. `is_expired` says that the request's deadline has passed.
     fn acquire(
         &mut self,
         broker: &Broker,
@@ -379,6 +389,8 @@ impl ShareWorker {
         let mut available_bytes = 0;
         for key in keys {
             let Some(delivery) = self.deliveries.get_mut(key) else { continue };
+
+            // The log is watched before it is read, so that no append is missed.
             delivery.watch_log();
             if let Some(failure) = &delivery.failure {
                 response.partitions.entry(key.topic_partition()).or_default().fetch_error =
@@ -423,6 +435,8 @@ impl ShareWorker {
             self.changed.insert(key.clone());
             let Some(partition) = &mut delivery.partition else { continue };
 
+            // `before` is the first offset that can be acquired. While the response `is_empty`, a batch may exceed
+            // `bytes_left`.
             let before = partition.next_offset(0);
             let mut acquisition = Acquisition::new(
                 request.member.id.clone(),
