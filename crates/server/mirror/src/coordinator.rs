@@ -195,6 +195,8 @@ impl Coordinator {
     async fn compare_with_source(&self) -> Result<(Metadata, Findings)> {
         let mirror = &*self.mirror;
         let mut findings = Findings::default();
+
+        // `None` asks for all topics.
         let mut source = mirror.source.metadata(None).await?;
         let view = mirror.view();
         mirror.source.add_denied_topics(&mut source, view.topics.keys()).await?;
@@ -202,6 +204,9 @@ impl Coordinator {
         if source.cluster_id == view.image.cluster_id() {
             return Err(Error::OwnCluster);
         }
+
+        // The first comparison stores the source's cluster id. `update_setting` returns only an error, because new
+        // settings replace this task.
         if !view.definition.settings.contains_key(SOURCE_CLUSTER_ID) {
             return self.update_setting(SOURCE_CLUSTER_ID, source.cluster_id).await;
         }
@@ -220,7 +225,8 @@ impl Coordinator {
             // The ACLs come first, so that no record is readable without them.
             self.copy_acls_and_group_configs(&view, &source, &mut findings).await;
         } else {
-            // The notes on ACLs matter most after a promotion. Nothing is copied, so nothing is a problem.
+            // The notes on ACLs matter most after a promotion. Nothing is copied, so nothing is a problem, and a
+            // failed comparison is ignored. `None` leaves out the ACLs of groups.
             let mut compared = Findings::default();
             _ = acls::compare(mirror, &view, &source, None, &mut compared).await;
             findings.notes.extend(compared.notes);
@@ -275,6 +281,7 @@ impl Coordinator {
         std::future::pending().await
     }
 
+    /// Returns the coordinator's part of the mirror's status, from the results of its last comparison and copy.
     pub(crate) fn report(&self) -> CoordinatorReport {
         let mirror = &self.mirror;
         let view = self.mirror.view();

@@ -52,6 +52,7 @@ async fn run_fetchers(mirror: &Rc<Mirror>) {
             }
         }
 
+        // At intervals, the routes of all partitions are checked, and not only the missing ones.
         let is_refresh = mirror.local.ms_since(refreshed_at) >= mirror.refresh_interval_ms();
         if is_refresh {
             refreshed_at = mirror.local.now();
@@ -97,6 +98,8 @@ async fn route(mirror: &Mirror, is_refresh: bool) -> Vec<Rc<Partition>> {
             (Err(error), known) if known.is_none() || !error.is_transient() => {
                 mirror.partitions.retry(&mirror.local, partition, error)
             }
+
+            // The known route stays: it is still current, or the error may pass.
             _ => {}
         }
         false

@@ -57,6 +57,7 @@ pub async fn run(broker: Arc<Broker>, listener: String, host: Rc<dyn Host>) {
         tasks.retain(|(name, coordinates)| mirrors.contains_key(name) && (is_coordinator || !coordinates));
 
         for (name, definition) in definitions {
+            // A mirror whose settings this version cannot parse is logged and skipped.
             let Some(mirror) =
                 mirrors.get(&name).cloned().or_else(|| Mirror::new(&local, &name, &definition))
             else {
@@ -70,6 +71,7 @@ pub async fn run(broker: Arc<Broker>, listener: String, host: Rc<dyn Host>) {
             mirrors.insert(name, mirror);
         }
 
+        // The tasks run until the broker notifies this loop of a change. Meanwhile the mirrors' reports are published.
         let report_until_notified = async {
             loop {
                 broker.mirrors().publish(mirrors.values().map(|mirror| mirror.report()).collect());

@@ -166,7 +166,8 @@ impl Source {
         Ok(Metadata { channel: channel.clone(), cluster_id, brokers, topics: topics.collect() })
     }
 
-    /// Returns the offset of each partition at a timestamp; -1 if it has no later record.
+    /// Returns the offset of each partition at a timestamp; -1 if it has no later record. `timestamp` may also be
+    /// `EARLIEST`, `LATEST` or `STABLE`, which asks for the last stable offset.
     pub(crate) async fn offsets<'a>(
         &self,
         routes: impl IntoIterator<Item = &'a Route>,

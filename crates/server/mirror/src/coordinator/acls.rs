@@ -45,6 +45,8 @@ pub(super) async fn compare(
     findings: &mut Findings,
 ) -> Result<Difference> {
     let settings = &mirror.settings;
+
+    // An exclusion that matches even the empty name, as `.*` does, turns the copying of ACLs off.
     if settings.acls.exclude.matches("") {
         return Ok(Difference::default());
     }
@@ -59,6 +61,8 @@ pub(super) async fn compare(
         if !selected.is_empty() {
             let text = "the source has ACLs, but this cluster has no authorizer, so every client may use the copies; \
                         set authorizer.class.name, or acls.exclude=.*";
+
+            // A problem with an empty topic name concerns the whole mirror.
             findings.problems.push((String::new(), text.to_owned()));
         }
         return Ok(Difference::default());
@@ -75,6 +79,8 @@ pub(super) async fn compare(
         findings.notes.push(text.to_owned());
     }
 
+    // A future topic is one that neither cluster has, and that would be mirrored. With `started`, only the topics that
+    // `kafka-cluster-mirrors --start` names are mirrored, so none counts.
     let is_future_topic = |name: &str| {
         view.definition.started.is_none()
             && settings.topics.selects(&[name])
@@ -100,13 +106,16 @@ pub(super) async fn compare(
     findings.notes.extend(plan.notes);
     plan.changes.retain(|change| groups.is_some() || change.acl().resource_type != ResourceType::Group);
 
+    // In a reversal, when this cluster begins to copy its former copy, the mirror adopts ACLs of this cluster, which
+    // follow the source from then on.
     let ids = input.copies.clone();
     let is_reversing = view.topics.values().any(|topic| topic.stored.is_reversing());
     let adopted = if is_reversing { plan::adoptable(input) } else { BTreeSet::new() };
     Ok(Difference { changes: plan.changes, ids, adopted })
 }
 
-/// Applies the difference between the ACLs of the two clusters, and writes each change to the audit log.
+/// Applies the difference between the ACLs of the two clusters, and writes each change to the audit log. Without
+/// `groups`, the ACLs of groups are left alone.
 pub(super) async fn sync(
     mirror: &Mirror,
     view: &View,

@@ -79,8 +79,9 @@ pub(super) async fn wanted(
                 result.configs.into_iter().filter(|config| mirror.settings.copies_config(&config.name))
             {
                 let (name, Some(value)) = (config.name, config.value) else { continue };
-                // `cleanup.policy` is always set, so that a later change of this cluster's default does not compact
-                // the copy.
+                // Besides the topic's overrides, the `EFFECTIVE` configs are copied if the source's value is not this
+                // cluster's default. `cleanup.policy` is always set, so that a later change of this cluster's default
+                // does not compact the copy.
                 if config.config_source == TOPIC_OVERRIDE
                     || name == "cleanup.policy"
                     || (EFFECTIVE.contains(&name.as_str()) && !is_default(&name, &value))
@@ -95,6 +96,7 @@ pub(super) async fn wanted(
                 }
             }
 
+            // Each review may adjust the configs to what this cluster supports, and returns a note about that.
             notes.extend(review_schema_validation(mirror, topic, &mut configs).map(str::to_owned));
             notes.extend(review_tiering(mirror, topic, &mut configs));
             notes.extend(review_replication_mode(mirror, &mut configs).map(str::to_owned));

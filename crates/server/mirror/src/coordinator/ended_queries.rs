@@ -10,6 +10,8 @@ use crate::error::{Error, Result};
 use crate::mirror::{Mirror, View};
 use crate::source::Metadata;
 
+/// Deletes the copies of query topics that the source no longer has. A statement log is the topic in which SQL keeps
+/// its statements.
 pub(super) async fn delete_topics(
     mirror: &Mirror,
     view: &View,

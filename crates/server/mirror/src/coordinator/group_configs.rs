@@ -102,6 +102,7 @@ pub(super) async fn sync(
             failed.extend(mirror.local.alter(kind, altered).await);
         }
         for (name, error) in failed {
+            // A problem with an empty topic name concerns the whole mirror.
             findings.fail("", &format!("the configs of group {name} are not copied"), &error);
         }
     }

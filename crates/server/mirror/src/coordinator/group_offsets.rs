@@ -81,6 +81,7 @@ pub(super) async fn read_all(
         .into_iter()
         .filter(|group| selects(&group.group_id) && !WITHOUT_OFFSETS.contains(&group.protocol_type.as_str()));
     let describe = async |group: ListedGroup| {
+        // A group is active if it has members. An empty state, from a broker that reports none, counts as inactive.
         let is_active = !["", "Empty", "Dead"].contains(&group.group_state.as_str());
         Group {
             is_share: group.group_type.eq_ignore_ascii_case("share"),
@@ -123,7 +124,8 @@ fn collect(rows: impl Iterator<Item = (PartitionKey, ErrorCode, i64, Option<Stri
         .collect()
 }
 
-/// Reads the offsets of several consumer or streams groups with one OffsetFetch.
+/// Reads the offsets of several consumer or streams groups, for all their topics, with one OffsetFetch. With
+/// `require_stable`, offsets in an open transaction are an error.
 async fn read_batch(
     channel: &Channel,
     groups: impl Iterator<Item = &Group>,
@@ -244,6 +246,7 @@ pub(super) async fn write(channel: &Channel, view: &View, group: &Group, offsets
             .try_for_each(|partition| Error::check(partition.error_code, partition.error_message));
     }
 
+    // Each partition carries its current leader epoch here, or -1 for none, which the broker compares with its own.
     let topics = topics.into_iter().map(|(name, rows)| {
         let topic = &view.topics[&name].topic;
         let partitions = rows.into_iter().map(|(partition_index, (committed_offset, committed_metadata))| {

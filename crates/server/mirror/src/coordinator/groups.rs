@@ -74,6 +74,8 @@ impl Coordinator {
             let view = mirror.view();
             let began = mirror.local.now();
             if view.topics.values().any(|topic| is_following(topic.stored.state)) {
+                // A pass commits the offsets that have changed at the source. A repair also restores those that were
+                // changed here, and a renewal commits all of them, so that they do not expire.
                 let pass = if mirror.local.ms_since(renewed_at) >= RENEWAL_MS {
                     renewed_at = began;
                     Pass::Renewal
@@ -84,6 +86,7 @@ impl Coordinator {
                     Pass::Changes
                 };
 
+                // `false` asks for no stable read: an open transaction at the source is not an error.
                 let mut groups = self.source_groups(&view, false).await;
                 let mut reports = mirror.local.partition_reports(&mirror.name).await;
                 // Only partitions that are mirroring get offsets. In any other state, the source's offsets may refer
@@ -106,6 +109,7 @@ impl Coordinator {
                 self.groups.uncopied.take();
             }
 
+            // The pause is at least 50 ms, even after a pass that took longer than the interval.
             let pause_ms = (mirror.settings.groups_interval_ms - mirror.local.ms_since(began)).max(50);
             mirror.local.host.sleep(pause_ms).await;
         }
@@ -126,7 +130,8 @@ impl Coordinator {
     }
 
     /// Returns the source's groups with their offsets for the topics of `view`, and an error for each group or broker
-    /// that cannot be read.
+    /// that cannot be read. A stable read (`is_stable`) is for a change of a topic's state: offsets in an open
+    /// transaction are then an error.
     pub(super) async fn source_groups(&self, view: &View, is_stable: bool) -> Vec<Result<Group>> {
         let (source, filter) = (&self.mirror.source, &self.mirror.settings.groups);
         let topics: Vec<&str> = view.topics.keys().map(String::as_str).chain([OFFSETS_TOPIC]).collect();
@@ -162,6 +167,8 @@ impl Coordinator {
         let is_copied = |name: &str| {
             view.topics.get(name).is_some_and(|topic| metadata.topic(name, topic.source_id()).is_ok())
         };
+
+        // Errors are kept, and so are the groups that still have offsets or members for the copied topics.
         groups.retain_mut(|group| group.as_mut().map_or(true, |group| group.retain_topics(is_copied)));
         groups.extend(earlier_error.or(leader_error().await).map(Err));
 
@@ -209,6 +216,7 @@ impl Coordinator {
 
     /// Copies one group's offsets, clamped to the range of offsets that each partition's copy has.
     async fn copy_group(&self, view: &View, group: &Group, reports: &Reports, pass: Pass) -> Result<()> {
+        // `written` are the offsets here that are known to be copies. Each offset comes with its metadata string.
         let written = self.groups.written.borrow().get(&group.id).cloned().unwrap_or_default();
         let mut wanted = group.offsets.clone();
         for (key, (offset, _)) in &mut wanted {
@@ -244,6 +252,7 @@ impl Coordinator {
             !is_stored || (is_due && !group.is_share)
         });
 
+        // The result is false, and nothing is written, if the group has members in this cluster.
         if self.write_unless_active(&channel, view, group, &changed).await? {
             self.groups.written.borrow_mut().entry(group.id.clone()).or_default().extend(wanted);
             let mut notes = self.groups.notes.borrow_mut();
@@ -270,6 +279,7 @@ impl Coordinator {
         let theirs = BTreeMap::from_iter(theirs.iter().map(|group| (&group.id, &group.offsets)));
         let mut reasons = Vec::new();
         for channel in self.mirror.local.channels() {
+            // `false` asks for no stable read: an open transaction is not an error.
             for group in
                 group_offsets::read_all(channel, |id| self.mirror.settings.groups.selects(&[id]), false).await
             {
@@ -367,6 +377,7 @@ impl Coordinator {
         self.mirror.local.channel(NodeId(found.node_id))
     }
 
+    /// Adds the age of the copied group offsets to `report`, with the notes about groups and any lasting error.
     pub(super) fn report_groups(&self, view: &View, report: &mut CoordinatorReport) {
         let local = &self.mirror.local;
         let copied_at = self.groups.copied_at.get();

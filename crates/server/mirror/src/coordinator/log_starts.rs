@@ -31,10 +31,14 @@ impl Coordinator {
         let mut groups = None;
         for route @ Route { key, .. } in &routes {
             let (Some(own), Ok(start)) = (reports.get(key), starts.of(key)) else {
+                // `is_unsettled` has the comparison repeated soon.
                 findings.is_unsettled = true;
                 continue;
             };
             let own_start = own.offsets.start;
+
+            // `position(0)` is the first offset that the copy is meant to have, given `start.at` and the ranges that
+            // are already reported as lost.
             if start.max(own.stored.position(0)) >= own_start
                 || has_expired(mirror, view, route, own_start).await
             {

@@ -43,6 +43,7 @@ pub(crate) async fn unread_by_own_groups(
         return Ok(readers);
     }
 
+    // An empty list of topics asks only for the source's brokers.
     let brokers = mirror.source.metadata(Some(&[])).await?.brokers;
     let channels = brokers.values().map(|address| mirror.source.connections.to(address)).collect();
     let copied =
@@ -170,8 +171,11 @@ impl Coordinator {
         reads.into_iter().map(|read| read.map(|group| (group.id.clone(), group))).collect()
     }
 
-    /// Sets one group's offsets here back to those of `original`, the source's group. In a reversal, a group may go on
-    /// reading here, and keeps the offsets that it does not have at the source.
+    /// Sets one group's offsets here back to those of `original`, the source's group, for the partitions in `reports`.
+    ///
+    /// `is_rejoining` says that the truncation undoes a stop, and a group with members here is then an error.
+    /// Otherwise this is a reversal, in which a group is allowed to go on reading here, and keeps the offsets that it
+    /// does not have at the source.
     async fn rewind_group(
         &self,
         view: &View,

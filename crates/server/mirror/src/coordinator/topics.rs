@@ -28,6 +28,8 @@ pub(super) async fn sync(
 ) -> Result<()> {
     let new = if is_following(view.definition.state) {
         let mut new = discover(mirror, view, source, findings);
+
+        // A name that a local topic already has is used only once that topic can be replaced.
         let taken: Vec<_> = new.extract_if(.., |name| view.image.topic_by_name(name).is_some()).collect();
         new.extend(replacement::advance(mirror, view, source, &taken, findings).await?);
         new
@@ -64,6 +66,8 @@ pub(super) async fn sync(
             tiering.extend(changes.extract_if(.., |(config, _)| is_tiering_config(config)));
             tiered.push((name.clone(), tiering));
         }
+
+        // The first command only expects a version, so a request with nothing else is not sent.
         if commands.len() + changes.len() > 1 {
             altered.push((name.clone(), [changes_of(&commands), changes].concat()));
         }
@@ -80,6 +84,7 @@ pub(super) async fn sync(
         let request = CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
         for row in mirror.local.own_channel()?.call(request).await?.results {
             match Error::check(row.error_code, row.error_message) {
+                // `is_unsettled` has the comparison repeated soon.
                 Ok(()) => findings.is_unsettled = true,
                 Err(error) => findings.fail(&row.name, "its new partitions are not copied", &error),
             }
@@ -115,6 +120,7 @@ pub(super) fn new_topics<'a>(mirror: &Mirror, view: &View, source: &'a Metadata)
 
 /// Returns the selected topics of the source that have no copy.
 fn discover<'a>(mirror: &Mirror, view: &View, source: &'a Metadata, findings: &mut Findings) -> Vec<&'a str> {
+    // If `kafka-cluster-mirrors --start` has set these patterns, only the topics that also match them are mirrored.
     let started = view
         .definition
         .started
@@ -217,6 +223,8 @@ async fn create(
     let creatable = |name: &String, configs: Properties, routes: Vec<Route>| -> Result<_> {
         let topic_id = routes.first().ok_or(Error::MISSING)?.topic_id;
         let id = (topic_id != Uuid::ZERO).then(|| topic_id.to_string());
+
+        // `ExceedEpoch` makes the copy's leader epochs start above all of the source's.
         let epoch = routes.iter().map(|route| route.leader_epoch).fold(0, i32::max);
         let mut commands =
             Vec::from_iter(reserved_version(mirror, view, name).map(TopicCommand::ExpectVersion));
@@ -258,6 +266,8 @@ async fn create(
                 Err(error) if !error.is(base::error_code::ErrorCode::TOPIC_ALREADY_EXISTS) => {
                     findings.fail(&row.name, "it cannot be created", &error)
                 }
+
+                // The topic was created, or exists by now. Either way, the comparison is repeated soon.
                 _ => findings.is_unsettled = true,
             }
         }
@@ -333,6 +343,9 @@ pub(super) async fn uncopied(
         for route @ Route { key, .. } in routes.iter().filter(|route| route.leader_epoch < *stop_epoch) {
             let stored = stored(route);
             let epoch_end = if stored.last_epoch.is_some() { epoch_ends.of(key).ok()? } else { None };
+
+            // The uncopied range starts where the copy ended, or earlier if the copy's last epoch ends earlier at the
+            // source.
             let start = stored.stopped_at.unwrap_or(0).min(epoch_end.map_or(i64::MAX, |(_, end)| end));
             let end = ends.of(key).ok()?;
             if start < end {

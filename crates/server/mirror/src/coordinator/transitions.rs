@@ -118,10 +118,14 @@ impl Coordinator {
     pub(super) async fn complete_stops(&self) {
         self.drive((State::Stopping, "stop"), async |view, mut topics| {
             let (reports, mut waiting) = self.retain_ready(&mut topics, "enough in-sync replicas").await;
+
+            // A planned stop is a promotion, and any other stop is a failover.
             let is_planned =
                 |topic: &&MirrorTopic| topic.stored.stop.as_ref().is_some_and(|stop| stop.is_planned);
             let mut intact = reports.clone();
             intact.retain(|_, report| report.stored.failure.is_none());
+
+            // With `is_stable`, the copy fails while a group has offsets in an open transaction.
             let copy = async |is_stable| {
                 self.copy_groups(view, &mut self.source_groups(view, is_stable).await, &intact, Pass::Renewal)
                     .await
@@ -166,6 +170,8 @@ impl Coordinator {
             // A step that fails starts the wait again.
             let was_idle_since = idle_since.take();
             let activity = self.copied_activity(view, &topics).await?;
+
+            // The source counts as idle for as long as its end offsets and group offsets stay the same.
             let since = was_idle_since.filter(|_| last.as_ref() == Some(&activity)).unwrap_or(local.now());
             idle_since = Some(since);
 
@@ -184,6 +190,8 @@ impl Coordinator {
                 );
                 return Err(Waiting(recent_changes.keys().cloned().chain([rule]).collect()));
             }
+
+            // A promotion stores nothing for its partitions.
             self.complete(&topics, |_| None).await
         })
         .await;
@@ -194,6 +202,9 @@ impl Coordinator {
         let (source, findings) = self.sync().await?;
         let is_promoted =
             |name: &str| view.topics.get(name).is_some_and(|topic| topic.stored.state == State::Promoting);
+
+        // A problem with an empty topic name concerns the whole mirror. All problems count if the whole mirror is
+        // being promoted.
         let problems =
             findings.problems.into_iter().chain(findings.transient_problems).filter(|(name, _)| {
                 view.definition.state == State::Promoting || name.is_empty() || is_promoted(name)
@@ -203,6 +214,7 @@ impl Coordinator {
             waiting.push("new topics or partitions of the source".to_owned());
         }
 
+        // `true` asks for a stable read, which fails while a group has offsets in an open transaction.
         let mut groups = self.source_groups(view, true).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         groups.retain_mut(|group| group.retain_topics(is_promoted));
         groups.sort_by(|a, b| a.id.cmp(&b.id));
@@ -254,6 +266,7 @@ impl Coordinator {
             let before = waiting.len();
             for key in topic.keys() {
                 let reason = match all.get(&key) {
+                    // A failed partition does not hold up the end of a truncation.
                     Some(report)
                         if report.is_ready
                             || (topic.stored.state == State::Truncating

@@ -56,12 +56,15 @@ pub(super) async fn align(mirror: &Mirror, channel: &Channel, partitions: &[Rc<P
         metadata.topic(&partition.key.0, partition.source_id)?;
         let begin = partition.stored.restart_offset();
         if partition.topic.state == State::Truncating && partition.log_end() >= begin {
+            // Without a stored offset to truncate to, `i64::MAX` stands for the log end.
             truncate(local, partition, partition.stored.truncate_to.unwrap_or(i64::MAX)).await
         } else {
             partition.apply(MirrorOp::Begin(Offset(begin))).await
         }
     };
     let prepared = join_all(partitions.iter().map(prepare)).await;
+
+    // If a log was truncated, the checkpoints are written before anything is appended.
     partition::checkpoint_cuts(local, &prepared);
 
     // An empty copy is aligned. The others are compared with the source by their last batch.
@@ -81,6 +84,8 @@ pub(super) async fn align(mirror: &Mirror, channel: &Channel, partitions: &[Rc<P
         offset: last.end - 1,
         max_bytes: last.header.as_ref().map_or(1, |header| header.view().size() as i32),
     });
+
+    // The fetch has no session, and does not wait (0 ms).
     let fetched =
         FetchSession::none().fetch(channel, wanted.collect(), 0, mirror.settings.response_max_bytes).await?;
 
@@ -120,18 +125,23 @@ pub(super) async fn align(mirror: &Mirror, channel: &Channel, partitions: &[Rc<P
 /// behind the copy may be in time.
 fn last_batch(partition: &Partition, now_ms: i64) -> Result<Option<LastBatch>> {
     let reader = partition.handle.shared.reader();
+
+    // `complete_ms` is a time before which the source had no record that the copy lacks.
     let complete_ms = &partition.progress.complete_ms;
     let ends = reader.ends();
     if ends.log_start >= ends.log_end {
         complete_ms.set(Some(now_ms));
         return Ok(None);
     }
+
+    // If all records are in tiered storage, only the last offset and its epoch are known.
     if ends.local_log_start >= ends.log_end {
         let epoch = reader.epoch_of(ends.log_end.plus(-1));
         return Ok(epoch.map(|epoch| LastBatch { end: ends.log_end.0, epoch: epoch.0, header: None }));
     }
 
     let read = || -> std::result::Result<_, Box<dyn std::error::Error>> {
+        // A limit of 1 byte, with at least one whole batch, reads exactly the last batch.
         let Some(records) = reader.read(ends.log_end.plus(-1), ends.log_end, 1, true)?.records else {
             return Ok(None);
         };
@@ -163,7 +173,8 @@ fn compare(
 ) -> Result<Alignment> {
     let end = last.end;
     let source_epoch = partition.routed().leader_epoch;
-    // A source leader with an older epoch than the copy's may just be deposed, so this is no reason to truncate.
+    // A source leader with an older epoch than the copy's may just be deposed, so this is no reason to truncate. A
+    // negative epoch is unknown, and is not compared.
     if (0..last.epoch).contains(&source_epoch) {
         return Err(Error::EpochBehind(source_epoch));
     }
@@ -183,6 +194,7 @@ fn compare(
     }
 
     if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
+        // If the source has deleted everything that the copy has, nothing can contradict the copy.
         return Ok(match range()? {
             (start, _) if start >= end => Alignment::Aligned,
             (_, source_end) if source_end < end => Alignment::DivergesAt(source_end),
@@ -195,6 +207,7 @@ fn compare(
         None => theirs.next_offset().0 == end && theirs.partition_leader_epoch().0 == last.epoch,
     };
     Ok(match Batch::parse_header(&batches::records(data)?) {
+        // The response had no room for the batch's header, or had no records yet.
         Err(_) => Alignment::Unknown,
         Ok(theirs) if theirs.base_offset().0 >= end || is_same(&theirs) => Alignment::Aligned,
         Ok(_) if common_end < end => Alignment::DivergesAt(common_end),
@@ -205,9 +218,13 @@ fn compare(
 /// Acts on the result of a comparison: marks the partition as aligned, truncates it, or returns the commands that
 /// change its state.
 async fn act(mirror: &Mirror, partition: &Partition, alignment: Alignment) -> Result<Commands> {
+    // `from` is the first offset at which the source has other records, if that is known.
     let (from, last) = match alignment {
         Alignment::Aligned => {
             partition.mark_aligned(mirror.local.now());
+
+            // An earlier error is cleared, unless it is about a batch, the log or a response, which an alignment does
+            // not disprove.
             partition.progress.error.borrow_mut().take_if(|error| {
                 !matches!(error, Error::Batch { .. } | Error::Log(_) | Error::Response { .. })
             });
@@ -219,6 +236,7 @@ async fn act(mirror: &Mirror, partition: &Partition, alignment: Alignment) -> Re
     };
 
     if partition.topic.state == State::Truncating {
+        // If the point of divergence is unknown, the whole log is fetched again.
         let truncated = truncate(&mirror.local, partition, from.unwrap_or(0)).await;
         partition::checkpoint_cuts(&mirror.local, [&truncated]);
         return truncated.map(|_| Vec::new());

@@ -41,6 +41,8 @@ pub(super) fn summarize(
                 "it has a message format from before Kafka 0.11, without leader epochs; set start.at to a later time, or \
                  use MirrorMaker for this topic".to_owned()
             }
+
+            // A torn tail is a partial last batch, which a fetch's size limit can leave.
             Err(tail) if tail.is_torn() => break,
             Err(tail) => tail.to_string(),
             Ok(batch) if !(summary.last_epoch..=epochs.1).contains(&batch.partition_leader_epoch().0) => {
@@ -50,6 +52,7 @@ pub(super) fn summarize(
                 format!("its base offset {} is out of order", batch.base_offset())
             }
             Ok(batch) => {
+                // There is a gap if offsets are missing before the batch or inside it, as after compaction.
                 summary.has_gap |= batch.base_offset().0 > next || batch.record_count() <= batch.last_offset_delta();
                 summary.bytes += batch.size();
                 summary.last_epoch = batch.partition_leader_epoch().0;

@@ -59,6 +59,7 @@ impl FetchSession {
             return Ok(Vec::new());
         }
 
+        // A source that has no topic ids is asked by name, and any other in the newest version that it supports.
         let version = if wanted.iter().any(|partition| partition.route.topic_id == Uuid::ZERO) {
             BY_NAME
         } else {
@@ -68,12 +69,15 @@ impl FetchSession {
         let response = channel.call_up_to(version, request).await?;
         Error::check(response.error_code, None)?;
 
+        // Epoch 0 or less marks a full request, whose response must have every partition.
         let is_full = self.epoch <= 0;
         // A throttled response is empty, and its session has not advanced.
         if response.throttle_time_ms > 0 && response.responses.is_empty() {
             self.reset();
             return Ok(wanted.iter().map(|_| None).collect());
         }
+
+        // The epoch wraps around to 1. Session id 0 means that the broker has granted no session.
         self.id = response.session_id;
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         if self.id == 0 {
@@ -112,6 +116,8 @@ impl FetchSession {
                 Some(known) => Some(std::mem::replace(known, entry)),
                 None => self.listed.insert(route.key.clone(), entry),
             };
+
+            // The broker's session already has the partition at this offset.
             if before.is_some_and(|(_, known, _)| known == offset) {
                 continue;
             }

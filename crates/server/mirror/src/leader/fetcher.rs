@@ -85,6 +85,9 @@ impl Fetcher<'_> {
         let mirror = self.mirror;
         let now = self.mirror.local.now();
         let mut wait_ms = i64::from(mirror.settings.fetch_wait_max_ms);
+
+        // A response without topic ids does not prove that a topic is still the same, so after a pause the logs are
+        // compared again.
         if self.session.is_by_name {
             for partition in partitions {
                 partition.expire_alignment(now, wait_ms + BY_NAME_PAUSE_MS_MAX);
@@ -98,6 +101,8 @@ impl Fetcher<'_> {
             align(mirror, &self.channel, &unaligned).await?;
         }
 
+        // A partition is skipped if a newer attempt has replaced it, or if it is ready, which means that its
+        // truncation or stop is done.
         let mut fetched = Vec::with_capacity(partitions.len());
         let mut truncated = Vec::new();
         for partition in
@@ -188,6 +193,8 @@ impl Fetcher<'_> {
             partition.mark_aligned(sent);
             match data {
                 Some(data) if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE => outside.push(partition),
+
+                // The source has no news for the partition, and the copy has no records to delete.
                 None if log_start(partition) <= partition.handle.shared.reader().ends().log_start => {
                     partition.on_fetched(now)
                 }
@@ -196,6 +203,8 @@ impl Fetcher<'_> {
         }
 
         let mut outcomes = join_all(copies).await;
+
+        // If a log was truncated or restarted, the checkpoints are written before anything more is appended.
         if outcomes.iter().any(|(partition, _)| partition.progress.log.get().is_cut) {
             local.host.write_checkpoints();
         }
@@ -215,8 +224,8 @@ fn log_start(partition: &Partition) -> Offset {
     Offset(partition.progress.source.get().map_or(0, |(start, _)| start))
 }
 
-/// Appends a partition's fetched batches, and follows the source's log start offset. Returns commands for the
-/// controller instead if the topic's state must change first.
+/// Appends a partition's fetched batches, and follows the source's log start offset. `data` is `None` if the source
+/// has no news. Returns commands for the controller instead if the topic's state must change first.
 async fn copy(partition: &Partition, data: Option<PartitionData>, now: Now) -> Result<Commands> {
     if let Some(failure) = missed_marker(partition) {
         return Ok(vec![partition.change(failure)]);
@@ -232,6 +241,9 @@ async fn copy(partition: &Partition, data: Option<PartitionData>, now: Now) -> R
         let ends = reader.ends();
         let source_epoch = partition.routed().leader_epoch;
         let own_epoch = reader.epoch_of(ends.log_end.plus(-1)).filter(|_| ends.log_start < ends.log_end);
+
+        // The batches' epochs must lie between the copy's last one and the source leader's, which is negative if
+        // unknown.
         let epochs =
             (own_epoch.map_or(0, |epoch| epoch.0), if source_epoch < 0 { i32::MAX } else { source_epoch });
         let summary = batches::summarize(&batches, partition.position(), data.high_watermark, epochs)?;
@@ -240,6 +252,9 @@ async fn copy(partition: &Partition, data: Option<PartitionData>, now: Now) -> R
         if summary.last_epoch >= partition.epoch.0 {
             return Ok(vec![TopicCommand::ExceedEpoch(summary.last_epoch.max(source_epoch))]);
         }
+
+        // After a gap that compaction has left, the copy may have missed tombstones or markers, which must be recorded
+        // first.
         if summary.has_gap
             && own_epoch.is_some()
             && let Some(commands) = missed_deletions(partition, now)

@@ -44,12 +44,15 @@ async fn abort(mirror: &Mirror, partition: &Partition) -> Result<()> {
         response.topics.pop().and_then(|mut topic| topic.partitions.pop()).ok_or(Error::MISSING)?;
     Error::check(described.error_code, None)?;
 
+    // A producer without an open transaction has start offset -1, which is outside this range.
     let before_stop = 0..partition.stored.stopped_at.unwrap_or(0);
     for producer in described
         .active_producers
         .iter()
         .filter(|producer| before_stop.contains(&producer.current_txn_start_offset))
     {
+        // A false `transaction_result` is an abort. A producer that has had no marker yet has coordinator epoch -1,
+        // for which 0 is used.
         let markers = vec![WritableTxnMarker {
             producer_id: producer.producer_id,
             producer_epoch: producer.producer_epoch as i16,

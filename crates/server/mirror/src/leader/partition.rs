@@ -183,6 +183,8 @@ impl Partitions {
                         ?commands,
                         "changing the state of a mirror topic"
                     );
+
+                    // The next attempt waits, unless the changed state arrives in the metadata first and replaces it.
                     self.replace(&partition, local.now().plus_ms(FAILED_RETRY_MS));
                     ended.push((partition.key.0.clone(), (partition, commands)));
                 }
@@ -347,6 +349,7 @@ impl Partition {
         }
     }
 
+    /// Returns the partition's part of the mirror's status.
     pub(crate) fn report(&self, local: &Local) -> PartitionReport {
         let reader = self.handle.shared.reader();
         let progress = &self.progress;
@@ -380,9 +383,12 @@ impl Partition {
 
         report.stored = self.stored.clone();
         report.offsets = ends.log_start.0.min(end)..end;
+
+        // `progress.source` has the source's log start offset and high watermark, once a fetch has returned them.
         report.source_offset =
             progress.source.get().filter(|_| self.stored.failure.is_none()).map(|(_, end)| end);
 
+        // `complete_ms` is a time before which the source had no record that the copy lacks.
         report.lag_ms = match report.lag() {
             Some(0) => Some(0),
             lag => lag.and(progress.complete_ms.get()).map(|time| (now.wall.0 - time).max(0)),

@@ -57,6 +57,9 @@ pub(super) struct Plan {
 pub(super) fn plan(input: &Input<'_>) -> Plan {
     let scope = Scope::new(input);
     let mut wanted = handed_over(input, &scope);
+
+    // An ACL that `acls.wide.include` allows is copied as it is, unless the clients of promoted topics may depend on
+    // it.
     let is_unchanged = |acl: &&Acl| input.is_wide_allowed(acl) && !serves_promoted(&scope, acl);
     wanted.extend(input.source.iter().filter(is_unchanged).cloned());
 
@@ -80,6 +83,8 @@ pub(super) fn plan(input: &Input<'_>) -> Plan {
     let added = wanted.iter().filter(|acl| !input.exists(acl)).cloned().map(Change::Add);
     let removed = input.copies.keys().filter(|acl| !wanted.contains(*acl)).cloned().map(Change::Remove);
     let mut changes: Vec<Change> = added.chain(removed).collect();
+
+    // Denials are added first and removed last, so that no step in between allows what should be denied.
     changes.sort_by_key(|change| match (change, change.acl().permission) {
         (Change::Add(_), PermissionType::Deny) => 0,
         (Change::Add(_), _) => 1,
@@ -192,6 +197,8 @@ fn awaits_clients(input: &Input<'_>, scope: &Scope, acl: &Acl) -> bool {
 
 /// Returns the notes about ACLs that differ between the clusters, or that reach beyond the mirror.
 fn notes(input: &Input<'_>, scope: &Scope, wanted: &BTreeSet<Acl>) -> Vec<String> {
+    // A wide ACL is on a pattern or on the cluster, and is not confined to the mirror's resources. `wanted` are the
+    // copies that this cluster should have.
     let is_wide = |acl: &Acl| {
         scope.owner(acl).is_none() && (is_pattern(acl) || acl.resource_type == ResourceType::Cluster)
     };
