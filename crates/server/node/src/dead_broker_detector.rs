@@ -126,6 +126,7 @@ impl FailureDetector {
             return false;
         };
 
+        // `probes_left` is above 0 only while the broker is suspected.
         let probes_left = std::mem::take(&mut watched.suspicion_probes);
         watched.next_probe = Some(now.mono.plus_ms(self.session_timeout_ms / 3));
         watched.reached_at.take_if(|at| at.plus_ms(self.session_timeout_ms) < now.mono);
@@ -135,6 +136,9 @@ impl FailureDetector {
                 if Identity::read(response).as_ref() == Some(&watched.identity) =>
             {
                 watched.reached_at = Some(now.mono);
+
+                // A broker has responded, so refusals now count for the brokers that were suspected only because of a
+                // takeover.
                 let unconfirmed = std::mem::take(&mut self.unconfirmed);
                 self.suspect(|other, _| other != id && unconfirmed.contains(&other));
             }
@@ -142,6 +146,8 @@ impl FailureDetector {
             Err(PeerError::Refused(_)) if watched.reached_at.is_some() => {
                 return probes_left > 0 && !self.unconfirmed.contains(&id);
             }
+
+            // Any other failure proves nothing. A suspected broker is probed again at once, while it has probes left.
             Err(_) if watched.reached_at.is_some() => {
                 if probes_left > 1 {
                     watched.suspicion_probes = probes_left - 1;

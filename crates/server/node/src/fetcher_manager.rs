@@ -112,6 +112,7 @@ impl Fetcher {
             self.replica_fetcher.checkpointed();
         }
 
+        // A fetcher that has given up its partitions confirms that once none of its shard operations is in flight.
         if let Some(release) = self.release.take_if(|_| self.replica_fetcher.is_settled()) {
             release.pending.fetch_sub(1, Ordering::AcqRel);
             release.waker.wake_by_ref();

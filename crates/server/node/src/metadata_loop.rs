@@ -148,6 +148,8 @@ pub(crate) struct MetadataParts {
 }
 
 impl Metadata {
+    /// Assembles the loop and starts its timers. `member` has the broker role's components, and `registration` is the
+    /// controller role's; each is `None` on a node without that role.
     pub(crate) fn new(parts: MetadataParts, now: Now) -> Self {
         let MetadataParts {
             replica,
@@ -235,6 +237,8 @@ impl Metadata {
 
         let mut effects = Vec::new();
         self.replica.run(now, &mut effects).map_err(|error| failed(&error))?;
+
+        // `leader` returns the id of the quorum's leader, and its epoch.
         if self.handle.active() != self.replica.leader().0 {
             self.handle.set_active(self.replica.leader().0);
             // The loop runs again, because a new active controller needs a BrokerHeartbeat at once.
@@ -256,9 +260,12 @@ impl Metadata {
             }
         }
 
+        // The ACLs count as loaded once this replica has caught up with the quorum, and an image is published.
         if self.replica.is_current() && self.broker.image().offset() >= Offset::ZERO {
             self.broker.access().mark_loaded();
         }
+
+        // The responses to forwarded requests wait until this node's own metadata has their changes.
         self.delayed_responses.release(|end| self.replica.has_committed(end), now);
 
         self.send_raft_requests(now);
@@ -398,6 +405,7 @@ impl Metadata {
             }
         }
 
+        // The remaining work is the broker role's.
         let Some(member) = &mut self.member else { return Ok(()) };
         if is_retention {
             member.replica_manager.maintain();
@@ -408,6 +416,8 @@ impl Metadata {
         if is_expiry {
             member.replica_manager.expire_producers();
         }
+
+        // Checkpoints may be written only after the first metadata update.
         if is_checkpoint && member.replica_manager.may_write_checkpoints() {
             self.checkpoint_writer.start(&self.dirs, &self.broker);
         }
@@ -530,6 +540,8 @@ impl Metadata {
                 continue;
             }
             if self.replica.is_active() {
+                // This node is the active controller itself. `retry` is kept to forward the request if another one
+                // takes over.
                 let (request, on_reply, deadline) = forwarded.into_parts();
                 let retry = Some((request.clone(), deadline));
                 self.submit_locally(request, LocalRequest { on_reply, retry });
@@ -644,6 +656,8 @@ impl Metadata {
                     member.lifecycle.on_response(response, now)?;
                     let epoch = self.broker.producer_ids().epoch();
                     if epoch != before {
+                        // The new broker epoch is recorded in the log directories, for the registration after the next
+                        // restart.
                         self.dirs.note(&Incarnation { epoch: Some(epoch), ids: Vec::new() });
                     }
                 }
@@ -665,6 +679,7 @@ impl Metadata {
                     self.replica.on_response(number, response, now).map_err(|error| failed(&error))?;
                 }
                 Event::Probed(id, epoch, result) => {
+                    // `on_probe` returns true if the broker's process is proven to have exited.
                     if self.detector.on_probe(id, epoch, &result, now) && self.replica.is_active() {
                         self.fence_dead_broker(id, epoch);
                     }

@@ -247,6 +247,9 @@ impl ReplicaFetcher {
         let Some(assignment) = self.assignment.filter(|assignment| assignment.contains(replica)) else {
             return;
         };
+
+        // The topic belongs to another fetcher if its replication mode, direct or through the object store, is not
+        // this fetcher's.
         if let Some(topic) = image.topic_by_id(replica.0)
             && relay::mode_of(&self.broker, image, &topic.name) != assignment.mode
         {
@@ -304,6 +307,9 @@ impl ReplicaFetcher {
                 failures: 0,
             },
         );
+
+        // `mark` has the next Fetch list the partition. A partition that a shard is still changing is marked when that
+        // ends.
         if !self.pending_on_shard.contains(&replica) {
             leader.session.mark(replica);
         }
@@ -365,6 +371,8 @@ impl ReplicaFetcher {
                     peers.peer(Some(*id), (&endpoint.host, endpoint.port), Purpose::Replicas).clone()
                 });
             }
+
+            // The metadata has no endpoint of the leader yet.
             let Some(peer) = leader.peer.clone() else {
                 leader.next_at = now.mono.plus_ms(100);
                 continue;
@@ -397,6 +405,8 @@ impl ReplicaFetcher {
             let relay = relay
                 .filter(|relay| relay.is_used_between(&self.broker.image(), self.broker.node(), id))
                 .cloned();
+
+            // This special rack id tells the leader that this follower downloads records from the object store.
             if relay.is_some() {
                 READS_STORE.clone_into(&mut request.rack_id);
                 if !request.topics.is_empty() {
@@ -434,6 +444,8 @@ impl ReplicaFetcher {
                 }
             }
             Completion::Fetched(other) => {
+                // A connection that worked has just broken, so Metadata responses that name this leader are delayed
+                // for a moment.
                 if other.is_err() && std::mem::take(&mut leader.has_responded) {
                     self.broker.failover().suspect_leader(id, now);
                 }
@@ -455,6 +467,8 @@ impl ReplicaFetcher {
             }
             Completion::RoleApplied => leader.pending_roles -= 1,
             Completion::Applied(results) => self.on_response_applied(id, &results, backoff),
+
+            // A partition whose shard operation was parked, to wait for the disk, returns to the fetch session.
             Completion::Resumed(replica, followed) => {
                 leader.parked_operations -= 1;
                 if leader.partitions.contains_key(&replica) && !leader.is_delayed(replica) {
@@ -538,7 +552,7 @@ impl ReplicaFetcher {
         );
     }
 
-    /// Turns one partition of a Fetch response into an action for its shard, or handles its error.
+    /// Turns one partition of a Fetch response from leader `id` into an action for its shard, or handles its error.
     fn handle_partition_data(
         &mut self,
         id: NodeId,
@@ -556,6 +570,7 @@ impl ReplicaFetcher {
                 self.apply(id, replica, Follow::Truncate { epoch, end });
             }
             ErrorCode::NONE => {
+                // The data is stale unless a Fetch has listed the partition with its current leader epoch and log.
                 let listed = leader.partitions.get_mut(&replica).filter(|partition| partition.is_listed);
                 let Some(partition) = listed else { return };
                 let batches = match data.records.unwrap_or_default() {
@@ -572,6 +587,7 @@ impl ReplicaFetcher {
                 let high_watermark = Offset(data.high_watermark);
                 partition.handle.shared.set_lag(high_watermark.0 - partition.listed_offset.0);
                 if !batches.is_empty() {
+                    // A replica that a reassignment is adding must leave disk space for the live traffic.
                     if partition.is_moving {
                         let bytes = leader.moving_bytes + batches.len() as u64;
                         if !partition.handle.shared.admits_move(bytes) {
@@ -587,6 +603,9 @@ impl ReplicaFetcher {
                 self.actions.push(Action::new(replica, partition, follow));
             }
             ErrorCode::OFFSET_OUT_OF_RANGE => self.list_offset(id, replica, LATEST, peers, now),
+
+            // The follower restarts after the remote segments. Until the state for that is built, the last arm
+            // retries.
             ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE
                 if let Some((tiers, partition)) =
                     self.broker.tiered_storage().zip(leader.partitions.get(&replica))
@@ -598,6 +617,8 @@ impl ReplicaFetcher {
             code => {
                 tracing::debug!(%code, leader = %id, "cannot replicate the partition; retrying");
                 let Some(partition) = leader.partitions.get_mut(&replica) else { return };
+
+                // The delay doubles with each failure, up to the configured backoff.
                 let soon = now.mono.plus_ms(FIRST_BACKOFF_MS << partition.failures.min(20));
                 partition.failures = partition.failures.saturating_add(1);
                 leader.delay(replica, backoff.min(soon));

@@ -81,6 +81,7 @@ fn check_may_found_cluster(config: &NodeConfig) -> Result<(), String> {
 /// of a disk that is not mounted. A missing replica is copied again from another broker; without another in-sync
 /// replica, its partition would start again at offset 0.
 fn check_no_disk_is_missing(dirs: &[LogDir], config: &NodeConfig, now: Now) -> Result<(), String> {
+    // Nothing is checked unless the metadata directory, `home`, is formatted, and another directory is not.
     let home = dirs.iter().find(|dir| dir.path() == Path::new(&config.metadata_log_dir));
     let home = home.filter(|dir| dir.meta().is_some_and(|meta| meta.directory_id.is_some()));
     let Some((home, unformatted)) = home.zip(dirs.iter().find(|dir| dir.meta().is_none())) else {

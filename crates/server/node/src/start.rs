@@ -47,6 +47,7 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     let random = host.random();
     let waker = host.metadata_waker();
 
+    // The disk is wrapped twice: to notice operations that hang, and to limit the number of open files.
     let paths: Vec<_> = config.log_dirs.iter().chain([&config.metadata_log_dir]).map(Into::into).collect();
     let watched = Arc::new(WatchedDisk::new(host.disk(), &paths, host.disk_clock()));
     let disk: Arc<dyn Disk> = Arc::new(BudgetedDisk::new(watched, host.open_files_max(), paths));
@@ -86,17 +87,22 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     broker.set_log_dirs(dirs.states().to_vec());
 
     let member = if config.roles.broker {
+        // The audit finds the replicas that lost files while the broker was down.
         dirs.audit(&found).map_err(|error| error.to_string())?;
         if config.broker.ottla_log_journal_enable {
             dirs.create_journals(&mut found, host.journal_file_bytes(), random() as u64)?;
         }
         let mut replica_manager = replica_manager(&broker, disk, &dirs, found, host)?;
 
+        // The node leads no partition until the metadata has this registration. Its incarnation id is recorded on disk
+        // before it is sent, in case the process dies before the response.
         let registration = settings::registration(config, &dirs, listeners, &random);
         replica_manager.lead_only_as(registration.incarnation_id);
         let previous = dirs.previous();
         dirs.note(&previous.followed_by(registration.incarnation_id));
         let mut lifecycle = Lifecycle::new(broker.clone(), registration, previous.clone());
+
+        // If the previous process is proven to have exited, the new one may end its session instead of waiting.
         lifecycle.succeed(dirs.predecessor());
         Some((replica_manager, lifecycle))
     } else {

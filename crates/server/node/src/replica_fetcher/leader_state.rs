@@ -145,6 +145,9 @@ impl LeaderState {
         }
 
         let next = self.session.next();
+
+        // The fetch waits less if the next one has partitions to add: those that remain to be listed, or those that
+        // are parked on their shards. It may wait longer if nothing has changed.
         let max_wait_ms = if next.has_more_to_list {
             0
         } else if self.parked_operations > 0 {

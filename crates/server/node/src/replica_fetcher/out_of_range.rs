@@ -44,7 +44,8 @@ impl ReplicaFetcher {
         }
     }
 
-    /// Requests the leader's log end or log start offset, after OFFSET_OUT_OF_RANGE.
+    /// Requests the log end offset (`LATEST`) or the log start offset (`EARLIEST`) from leader `id`, after
+    /// OFFSET_OUT_OF_RANGE.
     pub(super) fn list_offset(
         &mut self,
         id: NodeId,
@@ -82,7 +83,8 @@ impl ReplicaFetcher {
     }
 
     /// Handles the ListOffsets response after OFFSET_OUT_OF_RANGE: truncates the log, or restarts it at the leader's
-    /// log start offset.
+    /// log start offset. `offset` is what leader `id` has returned for `timestamp`, which is first `LATEST` and then,
+    /// if necessary, `EARLIEST`.
     fn handle_out_of_range(
         &mut self,
         id: NodeId,
