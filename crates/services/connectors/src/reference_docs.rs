@@ -24,6 +24,7 @@ fn row(key: &ConfigKey) -> String {
     format!("| {} |\n", cells.map(|cell| cell.replace('|', "\\|").replace('\n', " ")).join(" | "))
 }
 
+/// Builds the reference page, with a table of settings for each connector.
 fn page() -> String {
     let (mut page, mut shown) = (HEAD.to_owned(), Vec::<(&str, Vec<String>)>::new());
     for plugin in crate::PLUGINS {

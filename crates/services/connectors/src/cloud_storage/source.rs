@@ -198,19 +198,24 @@ impl Running {
                 self.queue.push_front(object);
                 return Err(error);
             }
+
+            // `skip` returns the error unless `behavior.on.error` lets the task pass over the object. There is no
+            // digest yet, and no record was read.
             Err(error) => self.skip(&object, None, 0, error)?,
             Ok(None) => {
                 tracing::warn!(
                     "{} was deleted or changed after it was listed; the next listing decides",
                     object.name
                 );
-                // The later objects of the same partition must not overtake this object.
+                // The later objects of the same partition must not overtake this object. Only the objects of a backup
+                // have a partition.
                 if object.partition.is_some() {
                     self.queue
                         .retain(|later| (&later.topic, later.partition) != (&object.topic, object.partition));
                 }
             }
             Ok(Some(reader)) => {
+                // An interleaved object has records that belong after the first record of the next object.
                 if reader.is_interleaved {
                     self.accept_disorder(&object)?;
                 }
@@ -284,6 +289,8 @@ impl Running {
             open.read += 1;
             if open.read > open.sent {
                 bytes += record.value.value.memory_bytes();
+
+                // `false` says that the object is not finished, which only `finish` stores.
                 let source_offset = Some(offset(&open.object, Some(&open.reader.digest), open.read, false));
                 records.push(SourceRecord { record, source_partition: partition.clone(), source_offset });
             }

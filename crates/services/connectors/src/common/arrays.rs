@@ -44,6 +44,7 @@ fn columns(fields: &Fields, rows: &[&Value]) -> std::result::Result<Vec<ArrayRef
     (0..fields.len()).map(column).collect()
 }
 
+/// Builds one column of type `kind`. Each value must be null, or have the variant that the type's arm names.
 fn array(kind: &DataType, values: &[&Value]) -> std::result::Result<ArrayRef, ArrowError> {
     let nulls = || Some(NullBuffer::from_iter(values.iter().map(|value| !value.is_null())));
     Ok(match kind {
@@ -118,7 +119,8 @@ fn array(kind: &DataType, values: &[&Value]) -> std::result::Result<ArrayRef, Ar
     })
 }
 
-/// Returns an element of an array that has one of Iceberg's types.
+/// Returns an element of an array that has one of Iceberg's types. `column` is the element's Connect schema, which
+/// only nested types need.
 pub(crate) fn value(array: &ArrayRef, index: usize, column: &connect::SchemaRef) -> Result<Value> {
     if array.is_null(index) {
         return Ok(Value::Null);

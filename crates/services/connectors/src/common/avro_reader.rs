@@ -89,6 +89,7 @@ fn decompress(codec: Codec, block: Vec<u8>) -> Result<Vec<u8>> {
 }
 
 impl AvroReader {
+    /// Reads the file's header: the magic bytes, the metadata with the schema and the codec, and the sync marker.
     pub(crate) fn new(mut input: Box<dyn BufRead + Send>) -> Result<Self> {
         if !input.fill_buf().map_err(read_failed)?.starts_with(b"Obj\x01") {
             return Err(Error::data("the file is not an Avro container file"));

@@ -80,7 +80,8 @@ pub(crate) struct Role<'a> {
 }
 
 impl Role<'_> {
-    /// Replaces the builder's credentials with those of the role, if there is one.
+    /// Replaces the builder's credentials with those of the role, if there is one. `client` sends the requests to AWS
+    /// STS, and is the shared client if it is `None`.
     pub(crate) fn assume(&self, s3: AmazonS3Builder, client: Option<Client>) -> Result<AmazonS3Builder> {
         if self.arn.is_empty() {
             return Ok(s3);
@@ -112,6 +113,8 @@ impl Role<'_> {
         let client = client
             .map_or_else(service_runtime::object_stores::http_client, Ok)
             .map_err(super::object_storage::unusable)?;
+
+        // The credentials last `seconds`, and are renewed after half of that time.
         let renewal = Duration::from_secs(self.seconds / 2);
         Ok(s3.with_credentials(Arc::new(AssumedRole {
             client,

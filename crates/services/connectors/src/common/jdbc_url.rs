@@ -42,6 +42,8 @@ impl Login {
 impl std::str::FromStr for Address {
     type Err = String;
 
+    /// Parses `jdbc:KIND://HOST:PORT,HOST:PORT/DATABASE?NAME=VALUE`, `jdbc:KIND:DATABASE` for a server on localhost,
+    /// or `jdbc:sqlite:PATH`.
     fn from_str(text: &str) -> Result<Self, String> {
         let example = "an address looks like jdbc:postgresql://host:5432/database";
         let rest = text.trim().strip_prefix("jdbc:").ok_or_else(|| example.to_owned())?;

@@ -161,8 +161,9 @@ impl Destination {
             .map_err(|error| Error::fatal(error.to_string()))
     }
 
-    /// Stores an object and its companions in order, after checking all their names. Without an origin, the uploads
-    /// replace any existing objects unchecked.
+    /// Stores an object and its companions in order, after checking all their names. `offsets` are the Kafka offsets
+    /// of the object's records, and `origin` names their log. Without an origin, the uploads replace any existing
+    /// objects unchecked.
     pub(crate) async fn put(
         &mut self,
         uploads: Vec<Upload>,
@@ -182,6 +183,9 @@ impl Destination {
         for upload in uploads {
             let existing = self.store.existing(&upload.name).await?;
             is_unreadable |= matches!(existing, Existing::Unreadable);
+
+            // An object that the sink has no permission to read may not exist at all. The conditional write below
+            // finds out.
             let is_new = matches!(existing, Existing::Nothing | Existing::Unreadable);
             if !is_new {
                 self.check_replaceable(&upload, existing, origin).await?;
@@ -256,6 +260,7 @@ impl Destination {
     async fn check_replaceable(&self, upload: &Upload, existing: Existing, origin: &Origin) -> Result<()> {
         let name = &upload.name;
         match existing {
+            // The caller's conditional write has met an object that cannot be found now.
             Existing::Nothing => Err(Error::retriable(format!("another writer is storing {name}"))),
             Existing::Labelled(label) => match Origin::parse(&label) {
                 Some(earlier) if earlier.is_same_log(origin) => Ok(()),
@@ -279,6 +284,8 @@ impl Destination {
             }
             // The objects that a connector of 1.0 wrote before the upgrade have no label.
             Existing::Unlabelled if self.release < Release::V1_1 => Ok(()),
+
+            // An object without a label is replaced only by one that begins with the same bytes, so nothing is lost.
             Existing::Unlabelled => {
                 let earlier = self.store.find(name).await?.unwrap_or_default();
                 if upload.bytes.starts_with(&earlier) {

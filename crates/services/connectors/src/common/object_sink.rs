@@ -349,6 +349,7 @@ impl Buffer for ObjectBuffer {
     type Batch = TopicPartition;
     type Prepared = Prepared;
 
+    /// Reads the settings of the sink for this backend, and opens its store.
     fn start(backend: &Backend, config: &Config) -> Result<(Self, Store)> {
         let store = (backend.open)(config)?;
         let release = config.created_by();
@@ -378,6 +379,7 @@ impl Buffer for ObjectBuffer {
             _ => format.extension().to_owned(),
         };
 
+        // For both rotation intervals, a value of 0 or less turns the rotation off.
         let schedule_ms =
             u64::try_from(config.int("rotate.schedule.interval.ms")).ok().filter(|interval| *interval > 0);
         let is_raw = matches!(format, Format::Raw | Format::RawGzip);
@@ -445,6 +447,7 @@ impl Buffer for ObjectBuffer {
         Ok(true)
     }
 
+    /// Encodes a record, and finds the folder of its object. An error rejects only this record.
     fn prepare(&mut self, record: &SinkRecord) -> Result<Prepared> {
         let data = &record.record.value;
         let is_tombstone = data.value.is_null();
@@ -454,6 +457,8 @@ impl Buffer for ObjectBuffer {
             ));
         }
 
+        // With `projects`, a value of an older schema version is converted to the schema of an open object, so that it
+        // fits there.
         let projected = if self.projects {
             self.open_objects(&record.origin)
                 .iter()
@@ -474,6 +479,7 @@ impl Buffer for ObjectBuffer {
 
         let key = self.companions.key(&record.record)?;
         let (folder, time) = match self.layout.folder(record, self.release) {
+            // A tombstone has no fields from which its folder or its time could be read.
             Err(_) if is_tombstone => ("tombstone".to_owned(), record.record.timestamp.unwrap_or(0)),
             directory => directory?,
         };
@@ -493,6 +499,8 @@ impl Buffer for ObjectBuffer {
         if is_due || !fits { Some(record.origin.clone()) } else { None }
     }
 
+    /// Adds a record to the open object of its folder and topic, or to a new one. Returns the record's partition if
+    /// the object is full, so that the caller stores the partition's objects.
     fn append(&mut self, record: &SinkRecord, prepared: Prepared) -> Result<Option<TopicPartition>> {
         let Prepared { entry, key, folder, time, projected } = prepared;
         let partition = self.partitions.entry(record.origin.clone()).or_default();
@@ -536,6 +544,7 @@ impl Buffer for ObjectBuffer {
         self.partitions.entry(record.origin.clone()).or_default().next = record.offset + 1;
     }
 
+    /// Uploads all open objects of a partition, and forgets them. The call can be repeated after an error.
     async fn store(&mut self, destination: &mut Destination, name: TopicPartition) -> Result<()> {
         let Some(partition) = self.partitions.get_mut(&name) else { return Ok(()) };
         for object in &partition.objects {
@@ -546,6 +555,8 @@ impl Buffer for ObjectBuffer {
             let encoded = object.body.encoded(self.format, &object.topic, destination).await;
             let mut values = Upload::new(&path, encoded.map_err(|error| error.within(&path))?);
             values.tags = self.tags.clone().map(|shared| object.tags(shared)).unwrap_or_default();
+
+            // The origin names the log of the records. Without it, earlier objects can be neither checked nor deleted.
             let origin = destination.origin(&name, &object.offsets);
 
             if self.is_hdfs {

@@ -190,6 +190,7 @@ impl Store {
         let mut all = Vec::new();
         match self {
             Self::Folder(root) => {
+                // `allowed` fails for a path that connectors are not permitted to use.
                 let path = allowed(root, directory)?;
                 list_files(root, directory, &mut all)
                     .map_err(|error| Error::fatal(format!("cannot list {}: {error}", path.display())))?
@@ -413,7 +414,8 @@ fn check_spelling(folder: &Path, file: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Opens the store that the configuration names.
+/// Opens the store that the configuration names. `algorithm` and `key` are those of server-side encryption, `acl` is
+/// the canned ACL of new objects, and an empty string means unset. `role` replaces the role in `config`.
 pub(crate) fn open(config: &Config, Extras { algorithm, key, acl, role }: Extras<'_>) -> Result<Store> {
     // The ACL `private` is S3's default. It is not sent, because a bucket whose ACLs are disabled may refuse the
     // header.

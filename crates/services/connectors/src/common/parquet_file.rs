@@ -119,6 +119,7 @@ fn write_any_decimals(
     })
 }
 
+/// Encodes rows of this schema as a Parquet file. `columns` has the rules that choose the types of the columns.
 fn write_columns(
     schema: &SchemaRef,
     rows: &[SchemaAndValue],
@@ -138,6 +139,8 @@ fn write_columns(
         }
     }
 
+    // `leaves` has the type of each primitive column, from which `annotated` sets the annotations that Arrow's types
+    // do not give.
     let root = annotated(&derived.root_schema_ptr(), &mut leaves.iter())?;
     let options = ArrowWriterOptions::new()
         .with_properties(properties.build())

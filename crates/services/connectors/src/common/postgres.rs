@@ -9,6 +9,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::jdbc_url::{Address, Login};
 use super::tls;
 
+/// Connects with the parameters of PostgreSQL's JDBC driver, whose names `address` has in lower case. The user and
+/// password of `login` take precedence over those in the URL.
 pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
     let parameter = |name: &str| address.parameters.get(name).map(String::as_str);
     let mut config = Config::new();
@@ -64,6 +66,8 @@ pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
         tokio::spawn(connection);
         return Ok(client);
     }
+
+    // `tls::postgres` verifies the server's certificate as far as the mode asks for that.
     let tls = MakeRustlsConnect::new(tls::postgres(mode_name, &address.parameters)?);
     let (client, connection) = config.connect(tls).await.map_err(|error| failed(&what, &error))?;
     tokio::spawn(connection);
@@ -104,8 +108,8 @@ pub(crate) fn numeric_limits(modifier: i32) -> Option<(u32, i32)> {
     Some((both >> 16, scale))
 }
 
-/// Splits an array literal such as `{1,NULL,"a \"b\""}`. Returns `None` for more than one dimension, which the
-/// column's schema cannot hold.
+/// Splits an array literal such as `{1,NULL,"a \"b\""}`. An element is `None` for NULL without quotes. Returns `None`
+/// for a malformed literal, and for more than one dimension, which the column's schema cannot hold.
 pub(crate) fn split_array(text: &str) -> Option<Vec<Option<String>>> {
     // A lower bound other than 1 is written as a prefix: `[0:1]={…}`.
     let text = if text.starts_with('[') { text.split_once('=')?.1 } else { text };

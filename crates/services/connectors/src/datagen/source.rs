@@ -108,7 +108,8 @@ fn without_comments(schema: &str) -> std::borrow::Cow<'_, str> {
     })
 }
 
-/// Loads the schema that a setting names, with its key field if it has one.
+/// Loads the schema that a setting names, with its key field if it has one. `value` is the name of a sample for
+/// `quickstart`, a path for `schema.filename`, and otherwise the schema itself.
 fn shape(setting: &str, value: &str) -> Result<(Shape, Option<String>)> {
     let wrong = |error: &dyn std::fmt::Display| Error::config(format!("{setting}: {error}"));
     let schema = match setting {

@@ -121,6 +121,7 @@ impl Shape {
             "int" if logical == "time-millis" => (Kind::Int, Schema::time()),
             "long" if logical == "timestamp-millis" => (Kind::Long, Schema::timestamp()),
             "bytes" | "fixed" if logical == "decimal" => {
+                // The scale is limited to 1000 digits, and a decimal without a precision gets 64 digits.
                 let schema = Schema::decimal(json["scale"].as_u64().unwrap_or(0).min(1000) as i32);
                 (
                     Kind::Bytes,
@@ -209,6 +210,8 @@ impl Shape {
             (Kind::Text, Choice::Text(generator)) => Value::String(generator.generate(rng.next())),
             (_, Choice::Iteration { start, step, restart }) => {
                 let record_number = i64::try_from(record_number).unwrap_or(i64::MAX);
+
+                // With `restart`, the sequence begins again when it would reach that value.
                 let record_number = restart.map_or(record_number, |restart| {
                     record_number % restart.saturating_sub(*start).saturating_div(*step).max(1)
                 });
@@ -223,6 +226,9 @@ impl Shape {
                 })
             }
             (Kind::Boolean, Choice::Odds(odds)) => Value::Boolean(rng.between(0.0, 1.0) < *odds),
+
+            // Bytes with a logical type are a decimal. An int with one is a date or a time of day, which needs a small
+            // number.
             (Kind::Bytes, _) if self.schema.logical().is_some() => self.of_number(rng.between(0.0, 1.0)),
             (Kind::Int, _) if self.schema.logical().is_some() => self.of_number(rng.below(1 << 15) as f64),
             (Kind::Boolean, _) => Value::Boolean(rng.below(2) == 1),
@@ -322,6 +328,7 @@ impl Choice {
 
         let range = &properties["range"];
         if range.is_object() {
+            // The range is half-open, and by default has the non-negative values of an Avro int.
             return Ok(Self::Range(
                 range["min"].as_f64().unwrap_or(0.0),
                 range["max"].as_f64().unwrap_or(2_147_483_648.0),

@@ -30,6 +30,7 @@ impl Login {
                 ("BASIC", Self::header(&format!("Basic {}", STANDARD.encode(pair)))?)
             }
             (None, Some(key), None) => {
+                // A key with a colon is `id:secret`. Any other key is taken to be in Base64 already.
                 let encoded = if key.contains(':') { STANDARD.encode(key) } else { key.to_owned() };
                 ("API_KEY", Self::header(&format!("ApiKey {encoded}"))?)
             }

@@ -54,8 +54,10 @@ fn write_object(
     Ok(())
 }
 
-/// Appends a value as JSON.
+/// Appends a value as JSON. A map becomes an object if `style.compact_maps` is set and its keys are strings, and
+/// otherwise an array of its entries.
 fn write(text: &mut String, value: &Value, style: Style) -> Result<()> {
+    // `rest` is the text that remains to be appended after the match.
     let rest = match value {
         Value::Struct(fields) => {
             return write_object(

@@ -114,12 +114,14 @@ impl SinkTask for FileSinkTask {
         false
     }
 
+    /// Appends a line for each record to its file. The lines are collected for each file, and then written together.
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         // What is written to a file that was deleted or rotated away would be lost.
         for (name, (file, _)) in self.files.extract_if(|name, (file, _)| !has_name(file.metadata(), name)) {
             file.sync_data().map_err(|error| failed("flush", &name, &error))?;
         }
 
+        // Lines that a failed call has left are dropped, so that a retry does not add them twice.
         for (_, lines) in self.files.values_mut() {
             lines.clear();
         }

@@ -160,6 +160,8 @@ impl SourceTask for FileSourceTask {
         Ok(())
     }
 
+    /// Returns a batch from the next file that has something new, or waits briefly. A `Tail` is a file that is being
+    /// followed.
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
         if self.listed.is_none_or(|at| at.elapsed() >= WAIT) {
             self.scan_directory()?;
@@ -197,6 +199,7 @@ impl SourceTask for FileSourceTask {
 impl FileSourceTask {
     /// Starts tailing new files, and drops those that are gone and fully read.
     fn scan_directory(&mut self) -> Result<()> {
+        // These fields are unset only before the task has started.
         let (Some((configured_path, folder, pattern)), Some(format)) = (&self.configured_path, &self.format)
         else {
             return Ok(());
@@ -227,6 +230,8 @@ impl FileSourceTask {
         let mut found = HashMap::new();
         for entry in entries.flatten() {
             let named = entry.file_name().to_str().is_some_and(|name| pattern.is_match(name));
+
+            // The files beyond `OPEN_MAX` are closed between reads, so they have to be found again after a rename.
             let is_relevant = named || is_first || self.tails.len() > OPEN_MAX;
             if !is_relevant {
                 continue;
@@ -236,7 +241,7 @@ impl FileSourceTask {
                 continue;
             };
 
-            // Of several links to one file, a matching name wins.
+            // Of several links to one file, a matching name (`named`) wins. The number is the file's device and inode.
             let number = tail::number(&metadata);
             if named || !found.contains_key(&number) {
                 found.insert(number, (entry.path(), metadata, named));
@@ -317,6 +322,7 @@ impl FileSourceTask {
         let mut records = Vec::new();
         let mut has_read = false;
         for _ in 0..self.batch {
+            // An error beside the value means that the record is unreadable. The value is then its raw text.
             match tail.next()? {
                 None => break,
                 Some((value, None)) => records.push(SourceRecord {

@@ -133,6 +133,9 @@ impl OpenFile {
             bytes += item.size();
 
             let place = |error: Error| error.within(format!("{} {}", self.items.unit(), item.number));
+
+            // The first pass only checks. `tolerates` stands for `errors.tolerance=all`, with which the second pass
+            // rejects a bad row instead. The second pass skips the `sent` rows that an earlier task has sent.
             if self.is_checking {
                 match self.rows.check(&item, settings) {
                     Err(error) if !settings.tolerates => return Err(place(error)),
@@ -186,6 +189,8 @@ impl Running {
         Ok(())
     }
 
+    /// Reads the next batch of a file. At the end of the first pass, it opens the file again for sending. At the end
+    /// of the second, it lists the file as finished.
     fn read(&mut self, mut open: OpenFile) -> Result<Vec<SourceRecord>> {
         let (records, has_ended) = open.next(&self.settings, &self.context)?;
         let source = |record| SourceRecord {
@@ -195,6 +200,7 @@ impl Running {
         };
         let mut records: Vec<_> = records.into_iter().map(source).collect();
         if let Some(last) = records.last_mut() {
+            // `false` says that the file is not finished.
             last.source_offset = Some(open.file.offset(open.read, false));
         }
 

@@ -62,6 +62,7 @@ impl SinkTask for FileStreamSinkTask {
         false
     }
 
+    /// Writes each value as a line, to standard output if no file is configured.
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         use std::io::Write;
 
@@ -70,6 +71,8 @@ impl SinkTask for FileStreamSinkTask {
             && !super::sink::has_name(file.metadata().await, name)
         {
             let reopened = (name.clone(), open(name).await?);
+
+            // The old file is synced before the new one takes its place.
             self.flush(&SinkOffsets::new()).await?;
             self.file = Some(reopened);
         }

@@ -115,6 +115,7 @@ impl WriteOnlyStore for WebHdfs {
             .map(drop)
     }
 
+    /// Writes a hidden file and then renames it, so that readers never see a part of the file.
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
         let path = self.path(name);
         let hidden = hidden_name(&path);
@@ -135,6 +136,7 @@ impl WriteOnlyStore for WebHdfs {
         send(self.client.put(location).header("content-type", "application/octet-stream").body(bytes))
             .await?;
 
+        // `rename` returns false if an HttpFS gateway finds that the destination exists.
         if self.rename(&hidden, &path).await? {
             return Ok(());
         }

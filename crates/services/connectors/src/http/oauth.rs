@@ -37,6 +37,7 @@ pub(super) struct OAuth {
 }
 
 impl OAuth {
+    /// Prepares the request for a token, without sending it. Returns `None` unless `auth.type` is `oauth2`.
     pub(super) fn of(config: &Config, client: &Client, timeout: Duration) -> Result<Option<Self>> {
         if !config.string("auth.type").eq_ignore_ascii_case("oauth2") {
             return Ok(None);

@@ -245,6 +245,8 @@ enum Outcome {
 
 #[async_trait]
 impl SinkTask for HttpSinkTask {
+    /// Reads the settings. A configuration for Confluent's connector gets that connector's defaults. While `on_null`
+    /// is empty, tombstones are sent like other records.
     async fn start(&mut self, context: SinkTaskContext, config: &Config) -> Result<()> {
         let address = config.optional("http.url").or_else(|| config.optional("http.api.url"));
         let address = address.ok_or_else(|| Error::config("http.url is not set"))?;
@@ -273,6 +275,8 @@ impl SinkTask for HttpSinkTask {
             _ => Format::ByValue,
         };
 
+        // The placeholders get stand-ins here, so that the URL can be checked. `send` sets the real URL of each
+        // request.
         self.http =
             Some(Http::new(&address.replace("${key}", "key").replace("${topic}", "topic"), client, timeout)?);
         self.public_url = self.http.as_ref().map(Http::public_address).unwrap_or_default();
@@ -280,6 +284,8 @@ impl SinkTask for HttpSinkTask {
         self.headers = headers(config)?;
 
         let batching = config.boolean("batching.enabled");
+
+        // A size of 0 means that the setting is unset.
         self.batch = match config.size("batch.max.size") {
             0 if batching => 500,
             0 => 1,
@@ -297,6 +303,8 @@ impl SinkTask for HttpSinkTask {
         false
     }
 
+    /// Sends the records in batches. After a retriable error the worker repeats the call, so `accepted` remembers the
+    /// last offset that is done in each partition.
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         let new = |record: &&SinkRecord| {
             self.accepted.get(&record.origin).is_none_or(|accepted| record.offset > *accepted)
@@ -305,6 +313,7 @@ impl SinkTask for HttpSinkTask {
 
         let mut rest = &records[..];
         while let Some(first) = rest.first() {
+            // A tombstone is withheld if `behavior.on.null.values` is set. The value `ignore` skips it silently.
             if self.is_withheld_tombstone(first) {
                 match self.on_null.as_str() {
                     "fail" => {
@@ -451,6 +460,7 @@ impl HttpSinkTask {
     }
 
     /// Sends one request. A failure that may pass is a retriable error, until `max.retries` is used up.
+    /// `Outcome::Refused` means that the records themselves are at fault.
     async fn send(&mut self, records: &[&SinkRecord]) -> Result<Outcome> {
         let (Some(first), Some(last)) = (records.first(), records.last()) else {
             return Ok(Outcome::Accepted);
@@ -514,6 +524,8 @@ impl HttpSinkTask {
                 .fail(records, format!("{error}. {} attempts have failed", self.failed_attempts))
                 .await;
         }
+
+        // `wait` is the delay that the server has asked for. The worker repeats the `put` after this time.
         self.context.timeout(wait.unwrap_or(self.backoff));
         Err(Error::retriable(error))
     }

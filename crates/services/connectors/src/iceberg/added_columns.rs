@@ -91,6 +91,9 @@ impl AddedColumns {
             if key.is_null() {
                 return Err(Error::data(format!("the record has no key for the column {name}")));
             }
+
+            // `has_other_ids` means that `iceberg.tables.default-id-columns` names other columns, which a key with
+            // fields may hold.
             let has_fields = matches!(original.record.key.value, Value::Struct(_) | Value::Map(_));
             if !(self.has_other_ids && has_fields) {
                 extended.record.key = SchemaAndValue::schemaless(Value::map([(name.as_str(), key.clone())]));
@@ -114,6 +117,8 @@ impl AddedColumns {
                 row.extend(self.columns.iter().map(|(name, _)| name.as_str().into()).zip(added));
                 SchemaAndValue::schemaless(Value::Map(row))
             }
+
+            // A tombstone, or any other value without fields, gets no columns.
             other => SchemaAndValue::schemaless(other),
         };
         Ok(extended)

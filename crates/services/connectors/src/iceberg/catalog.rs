@@ -229,6 +229,8 @@ impl Catalog {
         opened
     }
 
+    /// Creates the client, and merges the catalog's own configuration into its settings. `signer` signs the requests
+    /// for AWS.
     async fn connect(config: &Config, signer: Option<Signer>) -> Result<Self> {
         let settings = config.with_prefix("iceberg.catalog.");
         let uri = config.string("iceberg.catalog.uri").trim_end_matches('/').to_owned();
@@ -241,6 +243,8 @@ impl Catalog {
         let warehouse = settings.get("warehouse");
         let query = warehouse.map(|name| format!("?warehouse={}", encode_segment(name)));
         let path = format!("/config{}", query.unwrap_or_default());
+
+        // A table's files may be local only if the warehouse is a local directory.
         let allows_files = warehouse.is_some_and(|name| name.starts_with("file:") || name.starts_with('/'));
         let mut catalog = Self {
             client: http_server::client(),

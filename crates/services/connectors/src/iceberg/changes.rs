@@ -162,6 +162,8 @@ impl IdColumns {
             ));
         }
 
+        // `only` is the id column, if there is exactly one. `key_fields` is set if the id columns were taken from a
+        // record's key.
         let only = if self.indexes.len() == 1 { self.columns.fields().iter().next() } else { None };
         let id = match (row, &key.value, only) {
             (Some(Value::Struct(row)), ..) => Struct::of(
@@ -169,12 +171,16 @@ impl IdColumns {
                 self.indexes.iter().map(|index| row.values()[*index].clone()).collect(),
             )?
             .into(),
+
+            // A delete that has a value takes the id from there, unless the key is known to be the id.
             _ if !value.value.is_null()
                 && (self.key_fields.is_none() || self.has_other_keys.load(Relaxed)) =>
             {
                 converter.convert(&value.value, None, &self.columns)?
             }
 
+            // The id must now come from the key. That is refused if keys have differed from ids, or if this key looks
+            // like JSON or a struct that was read as plain text.
             (_, plain, _)
                 if self.has_other_keys.load(Relaxed)
                     || plain

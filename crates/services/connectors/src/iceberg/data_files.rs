@@ -182,6 +182,8 @@ pub(super) fn partitioned<'a>(
     if spec.is_unpartitioned() {
         partitions.insert(spec.fields().iter().map(|_| None).collect(), rows.to_vec());
     } else {
+        // The `iceberg` crate computes some days before 1970 wrongly, so days are derived from hours. `in_hours` marks
+        // those fields.
         let (hourly, in_hours) = days_as_hours(spec, schema)?;
         let calculator = PartitionValueCalculator::try_new(&hourly, schema).map_err(failed)?;
 

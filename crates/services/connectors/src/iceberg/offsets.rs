@@ -101,6 +101,7 @@ impl Offsets {
             .collect()
     }
 
+    /// Reads a connector's offsets from the table's properties, and finds out whether the table was rolled back since.
     pub(super) fn read(table: &Loaded, connector: &str) -> Result<Self> {
         let Loaded { metadata, history, .. } = table;
         let property = format!("{OFFSETS_PREFIX}{connector}");
@@ -117,6 +118,9 @@ impl Offsets {
         let oldest = history.lineage().last().map_or(0, |oldest| oldest.sequence);
         let has_expired = stored["sequence"].as_i64() < Some(oldest);
         let is_rolled_back = !has_expired && !history.lineage().any(|link| stored["snapshot"] == link.id);
+
+        // "Recovering" means that the offsets were adjusted to a rollback, and nothing was committed since. `restored`
+        // has the offsets of the table's current rows, if its snapshots show them.
         let is_recovering = stored["recovering"] == true;
         let restored = if is_rolled_back || is_recovering {
             of_current_rows(history, &property, !format_1.is_empty())?
@@ -224,6 +228,8 @@ impl Offsets {
 
     /// Applies a user's changes, or a reset for `None`.
     fn alter(&mut self, changes: Option<&BTreeMap<TopicPartition, Option<i64>>>) -> Result<()> {
+        // A reset also forgets that keys have differed from their rows' ids. In an entry, a user's offset has no topic
+        // identity, and a removed offset is 0.
         self.has_other_keys &= changes.is_some();
         let changed: Entries = match changes {
             Some(changes) => {
@@ -247,6 +253,8 @@ impl Offsets {
             (self.entries, self.is_recovering) = (restored, true);
             return Ok(());
         }
+
+        // The offsets were already adjusted to a rollback. A repeated reset must not write the table's records again.
         if self.is_recovering && !self.is_rolled_back {
             return Ok(());
         }
@@ -284,6 +292,8 @@ pub(super) async fn alter(
         }
     }
 
+    // If a rollback affects any table, only the affected tables are changed. A table is recovering if its offsets were
+    // adjusted to a rollback, and nothing was committed since.
     let is_affected = |offsets: &Offsets| offsets.is_rolled_back || offsets.is_recovering;
     let has_rollback = found.iter().any(|(.., offsets)| is_affected(offsets));
     found.retain(|(.., offsets)| is_affected(offsets) == has_rollback);
@@ -295,6 +305,8 @@ pub(super) async fn alter(
     for (name, table, offsets) in found {
         let sequence = table.history.current.as_ref().map(|current| current.sequence_number);
         let update = offsets.update(table.history.current_id(), sequence);
+
+        // The commit requires that the table still has the same snapshot, and returns false if it does not.
         if !catalog.commit(name, unchanged(&table).into(), json!([update])).await? {
             return Err(Error::retriable(format!("{name} has just changed; repeat the request")));
         }

@@ -11,6 +11,7 @@ const MILLIS_MIN: i64 = 100_000_000_000;
 
 /// Parses `day(ts), bucket(id, 16), region` into columns and their transforms.
 pub(super) fn parse_terms(text: &str) -> Result<Vec<(&str, String)>> {
+    // Commas inside parentheses do not separate terms. A transform may be written in the plural, as in `days(ts)`.
     let mut depth = 0;
     let terms = text.split(move |letter| {
         depth += i32::from(letter == '(') - i32::from(letter == ')');
@@ -47,7 +48,8 @@ pub(super) fn parse_terms(text: &str) -> Result<Vec<(&str, String)>> {
 }
 
 /// Gives a new table's column a temporal type if a partition term takes its year, month, day or hour. This is needed
-/// because JSON has only text or a number for a time. `first` is the value of the table's first record.
+/// because JSON has only text or a number for a time. `text` has the partition terms, `definition` is the table's
+/// schema, and `first` is the value of the table's first record.
 pub(super) fn make_sources_temporal(
     text: &str,
     definition: &mut Json,

@@ -130,7 +130,8 @@ impl PartitionIndex {
     ) -> Result<Vec<(PartitionSpec, Partitioned<'a>)>> {
         let spec = |id: i32| spec_by_id(&store.table.metadata, id, schema).map_err(|_| unreadable());
 
-        // The cache is rebuilt from the current manifests, so that it forgets those that have left the table.
+        // The cache, `self.0`, has the partitions of each manifest with the bounds of their ids. It is rebuilt from
+        // the current manifests, so that it forgets those that have left the table.
         let (mut known, mut by_spec) = (std::mem::take(&mut self.0), IndexMap::<i32, Partitions>::new());
         for listed in snapshot::current_manifests(store).await? {
             if listed.content != ManifestContentType::Data {

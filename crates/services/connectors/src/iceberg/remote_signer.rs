@@ -33,6 +33,7 @@ impl RemoteSigner {
         Self { catalog: Arc::new(catalog.into()), client, url, region }
     }
 
+    /// Has the catalog sign a request, and then sends the request to S3. The body is not sent to the catalog.
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse> {
         let (mut parts, body) = request.into_parts();
         let uri = parts.uri.to_string();

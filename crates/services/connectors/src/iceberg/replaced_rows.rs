@@ -91,7 +91,8 @@ impl ReplacedRows {
         self.search = None;
     }
 
-    /// Finds the rows with these ids in the current snapshot. An error of the kind `Config` means that the table's files are unsuitable.
+    /// Finds the rows with these ids in the current snapshot. `columns` is the schema of the id columns, and `table`
+    /// that of the whole table. An error of the kind `Config` means that the table's files are unsuitable.
     pub(super) async fn search(
         &mut self,
         ids: &[&Value],
@@ -104,6 +105,7 @@ impl ReplacedRows {
             none => none.insert(Search::new(ids, columns)?),
         };
 
+        // The bounds of the first id column rule out the data files that cannot have any of the ids.
         self.inventory.keep_bounds_of(columns.as_struct().fields()[0].id);
         let mut data = self.inventory.refresh(table, files).await?;
         let deletes = Vec::from_iter(data.extract_if(.., |file| file.is_positions()));

@@ -47,7 +47,9 @@ impl Converter<'_> {
         }
     }
 
-    /// Converts a value that is nested, or does not have its column's type.
+    /// Converts a value that is nested, or does not have its column's type. `source` is the value's own schema. An arm
+    /// gives `None` if the value does not fit. `self.release` is the release that created the connector, whose
+    /// conversions the connector keeps.
     #[inline(never)]
     fn cast(&mut self, value: &Value, source: Option<&Schema>, column: &SchemaRef) -> Result<Value> {
         let iceberg_type = || column.parameters.get(ICEBERG_TYPE).map(String::as_str);
@@ -75,6 +77,8 @@ impl Converter<'_> {
                     Ok((self.convert(key, key_source, keys)?, self.convert(value, item_source, values)?))
                 });
                 let converted: connect::data::Map = entries.collect::<Result<_>>()?;
+
+                // The map does not fit if two keys have become equal.
                 (converted.len() == map.len()).then(|| Value::Map(converted.into()))
             }
             (Kind::String, Value::Struct(_) | Value::Map(_) | Value::Array(_)) => {
@@ -105,6 +109,8 @@ impl Converter<'_> {
             {
                 Some(infinite)
             }
+
+            // An INT64 column with an Iceberg type is a time or a timestamp.
             (Kind::Int64, _) if let Some(kind) = iceberg_type() => self.temporal(value, source, kind)?,
             (Kind::Int64, _) => self.integer(value).map(Value::Int64),
             (Kind::Int32, _) if column.logical() == Some(Logical::Date) => {
@@ -116,6 +122,8 @@ impl Converter<'_> {
             (Kind::Float64, _) => self.double(value, source)?,
             (Kind::Float32, _) => {
                 let text = value.to_string();
+
+                // The number fits only if the float prints as the same number.
                 text.parse::<f32>()
                     .ok()
                     .filter(|number| number.to_string().parse::<f64>().ok() == text.parse().ok())
@@ -395,10 +403,12 @@ fn time_of_day(value: &Value, source: Option<&Schema>) -> Option<String> {
 }
 
 /// Converts a value to microseconds, for a column whose `kind` is `time`, `timestamp` or `timestamptz`. A number is in
-/// milliseconds, unless its schema names another unit.
+/// milliseconds, unless its schema, `source`, names another unit. Returns `None` if the value does not fit.
 fn micros(value: &Value, source: Option<&Schema>, kind: &str) -> Option<i64> {
     let is_time = kind == "time";
     let micros = match (value, source.and_then(ColumnType::of_debezium)) {
+        // `after_time` returns the UTC offset after a valid time, or empty text. In a timestamp, the date has 10
+        // characters, and the time begins at index 11.
         (Value::String(text), _) if is_time => {
             sql_datetime::read_time(text).filter(|_| after_time(text) == Some(""))?
         }
@@ -414,6 +424,8 @@ fn micros(value: &Value, source: Option<&Schema>, kind: &str) -> Option<i64> {
                 _ => instant,
             }
         }
+
+        // A time of day fits only a `time` column, and no other type does.
         (_, Some(source_type)) if matches!(source_type, ColumnType::Time(_)) != is_time => return None,
         (_, Some(_)) => nanos(value, source)?.div_euclid(1000).try_into().ok()?,
         (Value::Time(millis) | Value::Int32(millis), _) if is_time => i64::from(*millis) * 1000,

@@ -390,6 +390,8 @@ impl IcebergTask {
     /// the types of new columns.
     async fn add(&mut self, record: &SinkRecord, later: &[SinkRecord]) -> Result<()> {
         let value = &record.record.value.value;
+
+        // A tombstone has no operation if the tables are only appended to.
         let Some(operation) = self.mode.operation(value)? else { return Ok(()) };
 
         let extended;
@@ -435,6 +437,7 @@ impl IcebergTask {
             }
         }
 
+        // The first waiting record sets the time of the next commit, which is at most a day away.
         self.due.get_or_insert_with(|| {
             Instant::now() + commit_interval(&self.config).min(Duration::from_secs(86_400))
         });

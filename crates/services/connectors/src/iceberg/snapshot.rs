@@ -94,8 +94,9 @@ impl NewSnapshot {
         }
     }
 
-    /// Stores the manifest list, and returns the updates that make this snapshot current. `entries` go into the
-    /// summary.
+    /// Stores the manifest list, and returns the updates that make this snapshot current. `operation` and `entries` go
+    /// into the summary. `attempts` has the manifest lists of this commit's refused attempts. The summary names them,
+    /// so that their files expire with this snapshot.
     pub(super) async fn finish(
         self,
         operation: &str,

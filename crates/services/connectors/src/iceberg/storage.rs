@@ -130,6 +130,8 @@ impl<'a> Access<'a> {
         error
     }
 
+    /// Opens the table's S3 bucket. `vended` has the settings and credentials that the catalog has returned with the
+    /// table.
     fn s3(&self) -> Result<Store> {
         let config = &self.catalog.config;
         let mut options = S3Options::new(&self.bucket.name);
@@ -153,6 +155,8 @@ impl<'a> Access<'a> {
             builder = builder.with_region(region);
         }
 
+        // With a signer, the catalog signs each request. Vended credentials are used as they are, without assuming a
+        // role.
         if self.uses_signer() {
             let region = builder.get_config_value(&AmazonS3ConfigKey::Region);
             builder = builder.with_skip_signature(true).with_http_connector(self.signer(region)?);

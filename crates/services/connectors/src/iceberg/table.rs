@@ -92,6 +92,9 @@ impl Table {
         context: &SinkTaskContext,
     ) -> Result<Option<Self>> {
         let Some(mut loaded) = catalog.load(name).await? else { return Ok(None) };
+
+        // `configure` applies the settings for compaction and expiry. `check` fails if a rollback has removed records
+        // that the connector has written.
         Box::pin(upkeep::configure(name, &mut loaded, catalog)).await?;
         let connector = config.originals().get("name").cloned().unwrap_or_default();
         Offsets::read(&loaded, &connector)?.check()?;
@@ -283,16 +286,21 @@ impl Table {
 
         let before = std::mem::replace(&mut self.loaded, loaded);
         let has_changed = |name: &str| before.metadata[name] != self.loaded.metadata[name];
-        // Another commit may have put an id into a partition for which no delete is staged.
+        // The staged files are those that an attempt to commit has stored. They are dropped if they may be outdated:
+        // another commit may have put an id into a partition for which no delete is staged.
         if has_changed("partition-specs") || has_changed("current-snapshot-id") && !self.can_stage_early() {
             self.unstage();
         }
 
         let stored = Offsets::read(&self.loaded, &self.connector)?;
+
+        // Recent commits are "unsettled", because a catalog may still lose them. `check_kept` fails if it has lost
+        // one.
         self.check_kept(&stored)?;
         self.unsettled.retain(|changes| self.loaded_at < changes.since + SETTLE_TIME);
 
         for partition in self.waiting.keys().cloned().collect::<Vec<_>>() {
+            // Only offsets in the older format have a `newest` timestamp.
             let written = stored.written(&partition, &self.identity(&partition));
             let mut repeated =
                 self.waiting[&partition].changes.iter().take_while(|change| change.offset < written.next);
@@ -352,7 +360,8 @@ impl Table {
         }
     }
 
-    /// Converts a record's value to a row, and evolves the table's schema first if that is needed and enabled.
+    /// Converts a record's value to a row, and evolves the table's schema first if that is needed and enabled. `later`
+    /// are the records after this one, which help to choose the types of new columns.
     async fn row(
         &mut self,
         data: &SchemaAndValue,
@@ -364,6 +373,8 @@ impl Table {
             (converter.convert(&data.value, None, &table.layout.columns), converter.unmatched)
         };
 
+        // `unmatched` names a field that has no column. `self.unwritten` has the fields that were reported for that,
+        // and the warning ends once a field gets its column.
         let (mut row, mut unmatched) = convert(self);
         if self.evolves && (row.is_err() || unmatched.is_some()) {
             Box::pin(self.evolve(data, later, catalog)).await?;
@@ -396,7 +407,8 @@ impl Table {
         row
     }
 
-    /// Converts a record to a change, and buffers the change until the next commit.
+    /// Converts a record to a change, and buffers the change until the next commit. `later` are the records after this
+    /// one, which help to choose the types of new columns.
     pub(super) async fn add(
         &mut self,
         record: &SinkRecord,
@@ -412,6 +424,7 @@ impl Table {
             return Ok(());
         }
 
+        // Change capture sends a placeholder instead of a large value that an update has left unchanged.
         let unchanged =
             if operation == Operation::Upsert { self.placeholders.fields(record)? } else { Vec::new() };
         let row = match operation {
@@ -422,6 +435,8 @@ impl Table {
             _ => Some(self.row(&record.value, later, catalog).await?),
         };
 
+        // `check_within` fails if the key has fields, but lacks an id column. Change capture reports the old values
+        // only of a key's fields.
         if operation != Operation::Append && self.id_columns.is_none() {
             let mut columns =
                 IdColumns::new(&self.id_names, &self.layout, &record.key.value, &self.converter())?;
@@ -459,6 +474,8 @@ impl Table {
         };
         self.bytes += change.bytes;
         self.arrivals += 1;
+
+        // Files that an earlier attempt to commit has stored lack this change.
         self.unstage();
 
         let waiting = match self.waiting.get_mut(origin) {
@@ -499,11 +516,14 @@ impl Table {
 
         let mut attempts = Attempts::default();
         for attempt in 0..CONFLICTS_MAX {
+            // The turn is this process's lock on the table. Staging stores the files of the waiting changes.
             let turn = catalog.turn(&self.name).await;
             let mut offsets = self.reload_and_stage(catalog).await?;
             if self.waiting.is_empty() {
                 return Ok(());
             }
+
+            // Global equality deletes need a partition spec without fields, which gets a commit of its own.
             if self.lacks_global_spec()? {
                 self.add_unpartitioned_spec(turn, catalog).await?;
                 continue;
@@ -520,9 +540,12 @@ impl Table {
                 offsets.advance(partition, &self.identity(partition), *next);
             }
             let mut updates = self.prepare_snapshot(&offsets, &mut attempts, catalog).await?;
+
+            // The commit also takes or renews this task's lease on the table's upkeep.
             updates.extend(self.upkeep.claim(&self.loaded));
             let requirements = snapshot::unchanged(&self.loaded);
 
+            // The result is false if another writer has committed first.
             if catalog.commit_in(turn, &self.name, requirements.into(), updates.into()).await? {
                 for (partition, next) in ends {
                     self.mark_written(partition, next);

@@ -105,6 +105,8 @@ pub(super) fn schema(kind: &Json) -> Schema {
                 Some((precision, scale)) => Schema::decimal(scale)
                     .parameter("connect.decimal.precision", precision)
                     .parameter(ICEBERG_TYPE, "decimal"),
+
+                // Any other type, such as `uuid` or `fixed[16]`, is bytes with the type's name as a parameter.
                 None => Schema::bytes().parameter(ICEBERG_TYPE, name),
             }
         }
@@ -199,6 +201,8 @@ impl Evolution<'_> {
         }
     }
 
+    /// Returns the Iceberg type of a new column for this schema. `release` is the release that created the connector,
+    /// whose choice of types the connector keeps.
     fn of_schema(&mut self, schema: &Schema) -> Option<Json> {
         let declared = ColumnType::of(schema);
         let column = if self.release >= Release::V1_1 { declared.in_lake() } else { declared };
@@ -294,7 +298,8 @@ impl Evolution<'_> {
         }
     }
 
-    /// Changes a type so that it takes a value, as far as Iceberg allows.
+    /// Changes the Iceberg type `kind` so that it takes a value, as far as Iceberg allows. `schema` is the value's
+    /// Connect schema, if it has one.
     pub(super) fn extend(&mut self, kind: &mut Json, schema: Option<&Schema>, value: &Value) {
         let inner = schema.map(|schema| &schema.kind);
         match (kind.as_str().or(kind["type"].as_str()), value) {
@@ -341,6 +346,8 @@ impl Evolution<'_> {
                     }
                 }
             }
+
+            // Any other type either takes the value already, or cannot be promoted.
             _ => {}
         }
     }

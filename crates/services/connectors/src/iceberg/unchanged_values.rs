@@ -161,7 +161,8 @@ impl<'a> IncompleteRows<'a> {
         Ok(found)
     }
 
-    /// Reads the missing columns of the `found` rows from a file.
+    /// Reads the missing columns of the `found` rows from a file. Each entry of `found` is a row's position in the
+    /// file, and its id.
     async fn fill_from_file(
         &mut self,
         file: &File,
@@ -177,6 +178,8 @@ impl<'a> IncompleteRows<'a> {
         let positions: Vec<_> = found.iter().map(|(position, _)| *position).collect();
 
         let mut reader = Reader::open_rows(file, &schema, &positions, files).await?;
+
+        // The reader returns only the rows at `positions`, so `first` is an index into `found`.
         while let Some((first, batch)) = reader.next().await? {
             for (index, (_, id)) in found[first..][..batch.num_rows()].iter().enumerate() {
                 let row = self.rows.get_mut(id).expect("it was found by this id");

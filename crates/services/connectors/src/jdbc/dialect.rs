@@ -137,12 +137,16 @@ impl SqlFormatter {
     /// Returns a column's definition for `CREATE TABLE` or `ALTER TABLE`.
     fn definition(&self, column: &NewColumn<'_>) -> Result<String> {
         let schema = column.schema;
+
+        // A column that follows a captured source gets that source's type, if the schema shows one.
         let kind = source_type_name(self.dialect, schema)
             .filter(|_| column.follows_source)
             .map_or_else(|| type_name(self.dialect, schema, column.key), Ok)
             .map_err(|error| error.within(format!("column {}", column.name)))?;
 
         let mut text = format!("{} {kind}", self.name(column.name));
+
+        // JSON, BIT and nested columns get no default.
         match &schema.default {
             Some(_) if kind == "JSON" || kind.starts_with("BIT") => {}
             Some(value) if kind == "INTERVAL" => {
@@ -240,7 +244,8 @@ fn source_type_name(dialect: Dialect, schema: &Schema) -> Option<String> {
     })
 }
 
-/// The type of a column that a sink creates for values of this schema.
+/// The type of a column that a sink creates for values of this schema. `key` tells whether the column is part of the
+/// primary key.
 fn type_name(dialect: Dialect, schema: &Schema, key: bool) -> Result<String> {
     use Dialect::{MySql, PostgreSql, Sqlite};
     let name = match (schema.logical(), &schema.kind, dialect) {
@@ -307,7 +312,8 @@ impl Changes {
         &self.columns[self.keys..]
     }
 
-    /// Returns the `INSERT … {source} …` statement for the insert mode.
+    /// Returns the `INSERT … {source} …` statement for the insert mode. `source` is the `VALUES` or `SELECT` clause
+    /// with the rows.
     pub(crate) fn insert(&self, dialect: Dialect, source: &str) -> String {
         let insert = format!("INSERT INTO {} ({}) {source}", self.table, names(&self.columns));
         if self.mode != InsertMode::Upsert {
@@ -315,6 +321,8 @@ impl Changes {
         }
 
         let keys = self.key_columns();
+
+        // An existing row keeps its value in an `unchanged` column.
         let values: Vec<_> = self.value_columns().iter().filter(|column| !column.unchanged).collect();
         let set = |new: &dyn Fn(&str) -> String| {
             values
@@ -325,6 +333,7 @@ impl Changes {
         };
 
         match dialect {
+            // MySQL has no DO NOTHING, so a key column is set to itself.
             Dialect::MySql if values.is_empty() => {
                 format!("{insert} ON DUPLICATE KEY UPDATE {0}={0}", keys.first().map_or("", |key| &key.name))
             }

@@ -76,7 +76,8 @@ const ROWS_MAX: usize = 500;
 /// The maximum size of one statement, well below the server's `max_allowed_packet`.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Connects to the first reachable host.
+/// Connects to the first reachable host. `zone` is the time zone of timestamps. The session gets that zone too, or UTC
+/// if the server has no time zone tables.
 pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Result<MySql> {
     let parameter = |name: &str| address.parameters.get(name).map(String::as_str);
     let mut session = super::url_parameters::session_statements(address);
@@ -167,7 +168,8 @@ fn failed(what: &str, error: &mysql_async::Error) -> Error {
 /// The id of the binary character set.
 const BINARY: u16 = 63;
 
-/// Maps a column's type. Decimal precision excludes the sign and the point.
+/// Maps a column's type. Decimal precision excludes the sign and the point. `years_are_dates` is the URL parameter
+/// `yearIsDateType`.
 fn column_type(column: &mysql_async::Column, years_are_dates: bool) -> ColumnType {
     let unsigned = column.flags().contains(ColumnFlags::UNSIGNED_FLAG);
     let binary = column.character_set() == BINARY;
@@ -180,6 +182,8 @@ fn column_type(column: &mysql_async::Column, years_are_dates: bool) -> ColumnTyp
         (Wire::MYSQL_TYPE_INT24 | Wire::MYSQL_TYPE_LONG, true) | (Wire::MYSQL_TYPE_LONGLONG, false) => {
             ColumnType::Int64
         }
+
+        // The largest BIGINT UNSIGNED has 20 digits.
         (Wire::MYSQL_TYPE_LONGLONG, true) => ColumnType::Decimal(Some((20, 0))),
         (Wire::MYSQL_TYPE_YEAR, _) if years_are_dates => ColumnType::Date,
         (Wire::MYSQL_TYPE_YEAR, _) => ColumnType::Int32,
@@ -264,6 +268,8 @@ impl Database for MySql {
             .ok_or_else(|| Error::fatal(format!("the database returned an invalid current time: {now}")))
     }
 
+    /// Starts a query, and returns its schema with a channel of batches of rows. A spawned task sends the schema
+    /// through `describe`, and then the rows. That task ends early when a send fails, because the receiver is gone.
     async fn select(&mut self, query: Query) -> Result<Rows> {
         let what = format!("run {}", query.sql);
         let mut conn = self.conn.clone().lock_owned().await;
@@ -394,7 +400,8 @@ fn is_instant(column: &mysql_async::Column) -> bool {
     matches!(column.column_type(), Wire::MYSQL_TYPE_TIMESTAMP | Wire::MYSQL_TYPE_TIMESTAMP2)
 }
 
-/// Converts a row from the server's representation.
+/// Converts a row from the server's representation. `timestamp_columns` are the indexes of the columns whose first
+/// value that is not null is the row's timestamp.
 fn read_row(
     row: &[Sql],
     columns: &[mysql_async::Column],
@@ -405,6 +412,8 @@ fn read_row(
     zero_dates: ZeroDates,
 ) -> Row {
     let reading = &query.reading;
+
+    // The server sends a TIMESTAMP, which is an instant, in the session's zone.
     let zone = |column| if is_instant(column) { session_zone } else { reading.zone };
     let values = row.iter().zip(columns).zip(kinds).map(|((cell, column), kind)| {
         let reading = &ReadOptions { zone: zone(column), ..*reading };
@@ -469,6 +478,8 @@ async fn write_table(
     written.and(conn.query_drop(format!("SET time_zone='{session_zone}'")).await)
 }
 
+/// Writes the deletes and then the rows of one table. TIMESTAMP columns get their values in `session_zone`, in which
+/// the server reads them, and other columns in the formatter's zone.
 async fn write_in_zone(
     conn: &mut mysql_async::Transaction<'_>,
     changes: &Changes,
@@ -490,6 +501,7 @@ async fn write_in_zone(
         let zone = if is_instant { session_zone } else { formatter.zone };
         micros.map_or_else(
             || parameter(value, formatter),
+            // `false` leaves out the zone's offset.
             |micros| sql_datetime::write_timestamp(micros, zone, false).into(),
         )
     };
@@ -503,6 +515,8 @@ async fn write_in_zone(
     if changes.mode == InsertMode::Update && !changes.rows.is_empty() {
         let rows = changes.rows.iter().map(|row| {
             let mut values = parameters(row);
+
+            // A row begins with its key, whose parameters come last in the UPDATE.
             values.rotate_left(changes.keys);
             Params::Positional(values)
         });
@@ -517,6 +531,8 @@ async fn write_in_zone(
         let (mut values, mut count, mut bytes) = (Vec::new(), 0, 0);
         while let Some(row) = rows.next_if(|_| count < rows_max && bytes < BYTES_MAX) {
             let row = parameters(row);
+
+            // A parameter that is not bytes counts as 8 bytes.
             bytes += row
                 .iter()
                 .map(|value| if let Sql::Bytes(bytes) = value { bytes.len() } else { 8 })

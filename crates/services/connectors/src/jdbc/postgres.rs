@@ -135,6 +135,8 @@ impl Database for PostgreSql {
         Ok(row.map_err(|error| failed("read the current time", &error))?.get(0))
     }
 
+    /// Starts a query, and returns its schema with a channel of batches of rows. The statement is prepared only to
+    /// learn its columns. `query.name` is the table's name, or `None` for a custom query.
     async fn select(&mut self, query: Query) -> Result<Rows> {
         let what = format!("run {}", query.sql);
         let described = self.client.prepare(&query.sql).await.map_err(|error| failed(&what, &error))?;
@@ -176,6 +178,8 @@ impl Database for PostgreSql {
                     None => break Ok(()),
                 };
                 let texts = (0..row.len()).map(|index| row.get(index));
+
+                // `add` returns a batch once it is full, and `send` returns false if the receiver is gone.
                 let full = sender.add(read_row(texts, &columns, &timestamp_columns, &query.reading));
                 if let Some(full) = full
                     && !sender.send(full).await
@@ -261,6 +265,8 @@ impl PostgreSql {
             .collect())
     }
 
+    /// Writes the deletes and then the rows of one table. `unnested` gives the SQL that turns the array parameters
+    /// into rows with the columns `c0`, `c1` and so on, of which the first `changes.keys` are the key.
     async fn write_table(&mut self, changes: &Changes, task: &SinkTaskContext) -> Result<()> {
         if !changes.deletes.is_empty() {
             let (source, selected) = unnested(changes, changes.keys);
@@ -292,6 +298,7 @@ impl PostgreSql {
         self.write_columns(&sql, changes, &changes.rows, task).await
     }
 
+    /// Runs a statement whose parameters are the columns of `rows`, each as an array literal.
     async fn write_columns(
         &mut self,
         sql: &str,
@@ -322,7 +329,8 @@ impl PostgreSql {
             .collect();
         let parameters: Vec<_> = columns.iter().map(|column| column as &(dyn ToSql + Sync)).collect();
 
-        // The lease is checked before each statement, because a statement outside a transaction commits at once.
+        // The lease shows that no other task has taken over these partitions. It is checked before each statement,
+        // because a statement outside a transaction commits at once.
         task.check_lease()?;
         self.client.execute(&statement, &parameters).await.map(drop).map_err(failed)
     }

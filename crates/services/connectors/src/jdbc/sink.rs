@@ -225,6 +225,8 @@ impl SinkTask for JdbcSinkTask {
         Ok(())
     }
 
+    /// Writes the records in batches. After a retriable error the worker repeats the call, until `max.retries` is used
+    /// up.
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         for records in records.chunks(self.batch_size) {
             let Err(error) = self.write(records).await else {

@@ -193,6 +193,7 @@ struct JdbcSource {
 
 #[async_trait]
 impl Connector for JdbcSource {
+    /// Checks the settings that depend on each other, without connecting to the database.
     async fn validate(&self, validation: &mut Validation) {
         let given = |name: &str| validation.value(name).filter(|value| !value.trim().is_empty());
         let (mode, query) = (given("mode").unwrap_or_default(), given("query"));
@@ -299,7 +300,8 @@ impl Connector for JdbcSource {
 }
 
 impl JdbcSource {
-    /// Requests a task reconfiguration when tables are added or removed.
+    /// Requests a task reconfiguration when tables are added or removed. `known` are the tables that the current tasks
+    /// copy. After an error the connection is dropped, and the next round opens another.
     fn watch(
         &mut self,
         connection_settings: ConnectionSettings,
@@ -350,6 +352,7 @@ const WAIT: Duration = Duration::from_secs(1);
 
 #[async_trait]
 impl SourceTask for JdbcSourceTask {
+    /// Connects, and creates a querier for the custom query or for each of this task's tables.
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
         let connection_settings = ConnectionSettings::of(config)?;
         let mut database = connection_settings.connect_with_retries().await?;
@@ -363,6 +366,7 @@ impl SourceTask for JdbcSourceTask {
             query => vec![QuerySource::Query(query.to_owned())],
         };
 
+        // `None` clears the problem that the input is unreadable, now that a connection exists.
         config.warnings().set_input_problem(InputProblem::Unreadable, None);
         // The check for missing tables runs only here, because the tasks start again when a table is created or
         // dropped.
@@ -385,6 +389,7 @@ impl SourceTask for JdbcSourceTask {
         Ok(())
     }
 
+    /// Returns the next batch of one query, or waits briefly if none is due.
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
         // Continue an open result set, or else run the query that is due first.
         let next = self.queriers.iter_mut().min_by_key(|querier| (!querier.is_reading(), querier.due));
@@ -414,6 +419,8 @@ impl SourceTask for JdbcSourceTask {
                 self.context.progress(querier.progress());
                 Ok(records)
             }
+
+            // The result set has ended.
             Ok(None) => {
                 self.context.progress(None);
                 querier.due = Instant::now() + self.interval;

@@ -36,6 +36,8 @@ pub(super) const PRAGMAS: &[&str] =
 /// Opens the database file, and creates it if it does not exist.
 pub(crate) fn connect(address: &Address, zone: Zone) -> Result<Sqlite> {
     let what = format!("open {}", address.database);
+
+    // The worker may restrict the paths that connectors use.
     let is_restricted = path_policy::is_restricted();
     match address.database.as_str() {
         "" | ":memory:" => {}
@@ -56,6 +58,8 @@ pub(crate) fn connect(address: &Address, zone: Zone) -> Result<Sqlite> {
         connection.pragma_update(None, name, value).map_err(|error| failed(&what, &error))?;
     }
 
+    // Queries compare timestamps through this SQL function of one argument, which turns both stored forms into
+    // microseconds.
     let micros = move |context: &mut Context<'_>| match context.get_raw(0) {
         ValueRef::Null => Ok(None),
         cell => required_timestamp(cell, zone)
@@ -199,7 +203,7 @@ fn columns(connection: &Connection, table: &str) -> rusqlite::Result<Vec<TableCo
 
 type Described = tokio::sync::oneshot::Sender<Result<connect::SchemaRef>>;
 
-/// Runs a query on a thread that may block.
+/// Runs a query on a thread that may block. The schema goes to `describe`, and then the rows go to `sender`.
 fn read(connection: &Connection, query: &Query, mut sender: RowSender, describe: Described) {
     let what = format!("run {}", query.sql);
     let prepared = connection.prepare(&query.sql).map_err(|error| failed(&what, &error));
@@ -230,6 +234,7 @@ fn read(connection: &Connection, query: &Query, mut sender: RowSender, describe:
         return;
     }
 
+    // `run` returns false if the receiver is gone.
     let mut run = || -> Result<bool> {
         let mut rows = statement.query([]).map_err(|error| failed(&what, &error))?;
         while let Some(row) = rows.next().map_err(|error| failed(&what, &error))? {

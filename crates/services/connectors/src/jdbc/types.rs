@@ -156,6 +156,8 @@ impl ColumnType {
         })
     }
 
+    /// Parses the text of a value of this type. Returns `None` if the text is invalid, or the schema cannot hold the
+    /// value.
     fn read_text(&self, text: &str, reading: &ReadOptions) -> Option<Value> {
         Some(match self {
             Self::Int8 => Value::Int8(text.parse().ok()?),
@@ -174,6 +176,9 @@ impl ColumnType {
             Self::HexBytes => Value::from(hex::decode(text.strip_prefix("\\x")?).ok()?),
             Self::Decimal(limits) => {
                 let number: Decimal = text.parse().ok()?;
+
+                // `mapped` gives the primitive type that `numeric.mapping` selects for the precision and scale in
+                // `limits`, if any.
                 match mapped(reading.numeric, *limits) {
                     Some(Self::Float64) => Value::Float64(text.parse().ok()?),
                     Some(plain) => plain.read_text(&number.rescaled(0)?.to_plain_string(), reading)?,
@@ -184,6 +189,8 @@ impl ColumnType {
                 }
             }
             Self::Date => Value::Date(sql_datetime::read_date(text)?),
+
+            // A sign after the start begins a zone offset.
             Self::Time if text.trim_start_matches('-').contains(['+', '-']) => {
                 Value::Time(i32::try_from(sql_datetime::read_zoned_time(text)? / 1000).ok()?)
             }

@@ -194,6 +194,8 @@ impl SourceTask for CheckpointTask {
         Ok(())
     }
 
+    /// Translates the groups' offsets when one of two schedules is due: `emits` sends the changed checkpoints as
+    /// records, and `syncs` commits the offsets on the target.
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
         let now = Instant::now();
         let [emits, syncs] = self.schedules.map(|schedule| schedule.is_some_and(|(_, due)| due <= now));
@@ -215,6 +217,7 @@ impl SourceTask for CheckpointTask {
         let mut records = Vec::new();
         for (key, checkpoint) in checkpoints.into_iter().filter(|_| emits) {
             if self.emitted.get(&key) != Some(&checkpoint) {
+                // The key is the group, and the partition on the target.
                 records.push(checkpoint.record(&topic, &key.0, &key.1));
                 self.emitted.insert(key, checkpoint);
             }
@@ -231,6 +234,8 @@ impl Checkpointer {
     /// Translates the offsets of each group. With `syncs`, it also commits them.
     async fn translate_groups(&mut self, syncs: bool) -> Result<Vec<((String, TopicPartition), Checkpoint)>> {
         let any = |list: &[Regex], name: &str| list.iter().any(|pattern| pattern.is_match(name));
+
+        // The empty lists filter by neither state nor type.
         let target_groups = self.target.list_groups(&[], &[]).await?;
         let has_members = |group: &str| {
             let known = target_groups.iter().find(|listed| listed.group_id == group);
@@ -253,6 +258,8 @@ impl Checkpointer {
             return Ok(all);
         }
 
+        // The offset syncs map source offsets to those of the copies. A lasting error in reading them only gives a
+        // warning.
         self.syncs.catch_up().await.or_else(|error| offset_syncs::tolerate(error, self.config.warnings()))?;
         for group in followed {
             let checkpoints = self.translate_group(&group, &partitions, syncs && !has_members(&group)).await;
@@ -317,6 +324,8 @@ impl Checkpointer {
                 TopicIdentity::fetch(source.cluster(), &partition.topic).await?,
                 TopicIdentity::fetch(target.cluster(), &copy.topic).await?,
             ];
+
+            // A mapping applies only if neither topic was recreated since it was stored.
             let sync = self.syncs.syncs.get(partition).filter(|sync| sync.applies_to(&identities));
             let [start, end] =
                 [&starts, &ends].map(|offsets| offsets.get(&copy).map_or(0, |offset| offset.0));

@@ -71,7 +71,8 @@ async fn topics(source: &Admin, policy: &Policy) -> Result<BTreeMap<Arc<str>, i3
     Ok(topics)
 }
 
-/// Creates missing remote topics, adds missing partitions, and syncs topic configs. Returns the topics that can be copied.
+/// Creates missing remote topics, adds missing partitions, and syncs topic configs. `topics` has the partition count
+/// of each source topic. Returns the topics that can be copied.
 async fn sync_topics(
     config: &Config,
     source: &Admin,
@@ -84,6 +85,8 @@ async fn sync_topics(
     }
 
     let excluded = excluded(config, "config.properties")?;
+
+    // `true` includes internal topics.
     let existing: BTreeSet<_> = target.list_topics(true).await?.into_iter().collect();
     let mut replicas = i16::try_from(config.int("replication.factor")).unwrap_or(i16::MAX);
     if !config.originals().contains_key("replication.factor")
@@ -96,6 +99,8 @@ async fn sync_topics(
     for (topic, partitions) in topics {
         let synced = async {
             let copy = policy.copy(topic);
+
+            // `false` leaves out the synonyms. Only settings that were made on the topic itself are copied.
             let entries = source.describe_config(ResourceType::Topic, topic, false).await?;
             let wanted = entries.into_iter().filter(|entry| {
                 entry.source == ConfigSource::DynamicTopic
@@ -106,6 +111,8 @@ async fn sync_topics(
             if !existing.contains(copy.as_str()) {
                 let new = NewTopic::new(&copy).partitions(*partitions).replication_factor(replicas);
                 let new = wanted.into_iter().fold(new, |new, (name, value)| new.config(name, value));
+
+                // `false` creates the topic, instead of only validating the request.
                 for created in target.create_topics(&[new], false).await? {
                     created.map_err(|error| {
                         Error::from(error).within(format!("cannot create the topic {copy}"))
@@ -182,6 +189,8 @@ impl Connector for MirrorSource {
         Ok(())
     }
 
+    /// Prepares the topics on the target, deals their partitions out to the tasks in turn, and starts watching for
+    /// changes of the source's topics.
     async fn task_configs(&mut self, config: &Config, tasks_max: usize) -> Result<Vec<Properties>> {
         if !config.boolean("enabled") {
             return Ok(Vec::new());

@@ -10,12 +10,13 @@ use client::{Cluster, Error, ErrorCode, TopicPartition};
 pub(super) type LastRecord = (i64, i32);
 
 /// Returns the offset from which the source log has other records, or `None` if the log still has the last copied
-/// record.
+/// record, or the broker cannot be asked. `offset` and `leader_epoch` are those of that record.
 pub(super) async fn divergence(
     cluster: &Cluster,
     name: &TopicPartition,
     (offset, leader_epoch): LastRecord,
 ) -> Result<Option<i64>, Error> {
+    // A current leader epoch of -1 skips the broker's check of it, and a replica id of -1 marks a client.
     let partitions = vec![OffsetForLeaderPartition {
         partition: name.partition.0,
         current_leader_epoch: -1,
@@ -40,6 +41,8 @@ pub(super) async fn divergence(
             tracing::warn!(%error, "cannot check whether the source {name} was truncated");
             Ok(None)
         }
+
+        // The epoch must end after the record. A negative end means that the broker does not know the epoch.
         end => Ok(Some(end?).filter(|end| (0..=offset).contains(end))),
     }
 }

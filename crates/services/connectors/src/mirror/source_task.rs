@@ -197,10 +197,13 @@ impl MirrorTask {
         Ok(())
     }
 
+    /// Returns each partition's mapping from source offsets to those of its copy, beginning with the stored one that
+    /// `reader` has. Fails if a copy was recreated.
     async fn load_syncs(&mut self, config: &Config, mut reader: SyncReader) -> Result<Deliveries> {
         let target = admin(config, "target.cluster.").await?;
         let mut all = HashMap::new();
         for (source, mirrored) in &mut self.partitions {
+            // The first identity is that of the source topic, and the second that of its copy.
             let identities =
                 [mirrored.identity.clone(), TopicIdentity::fetch(target.cluster(), &mirrored.copy).await?];
             if mirrored
@@ -221,6 +224,9 @@ impl MirrorTask {
                 .as_ref()
                 .filter(|sync| sync.identities.is_some() && mirrored.next.is_some())
                 .and_then(|sync| sync.mapping.0.last());
+
+            // A run is a range of consecutive offsets, which begins at `downstream` in the copy. -1 means that no
+            // delivery is known.
             let last_delivered = last_run.map_or(-1, |run| run.downstream + run.length - 1);
 
             let sync = OffsetSync { identities: Some(identities), ..stored.unwrap_or_default() };
@@ -323,6 +329,8 @@ impl Contact {
 
 #[async_trait]
 impl SourceTask for MirrorTask {
+    /// Assigns the partitions to a consumer without a group, and moves each to its stored offset after checking that
+    /// the source is still the same log.
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
         let (policy, names) = (Policy::of(config)?, assigned(config)?);
         let mut options =
@@ -330,6 +338,8 @@ impl SourceTask for MirrorTask {
         options.set("allow.auto.create.topics", "false")?;
         apply(config, &["source.cluster.", "source.consumer."], |name, value| options.set(name, value))?;
         options.group.group_id = None;
+
+        // Without a reset policy the task is strict: it fails instead of continuing after the source has lost records.
         let is_strict = options.auto_offset_reset == AutoOffsetReset::None;
 
         let mut consumer = options.build().await?;
@@ -375,6 +385,8 @@ impl SourceTask for MirrorTask {
                 identity,
                 next,
             };
+
+            // The check fails if the source topic's id is not the stored one.
             mirrored.check(&name.topic, stored_identity)?;
 
             // The source may have replaced the last copied record while no task ran.
@@ -408,10 +420,12 @@ impl SourceTask for MirrorTask {
         Ok(())
     }
 
+    /// Copies the next records. Once every `SYNC_INTERVAL`, it writes the offset syncs and stores the positions
+    /// instead.
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
         self.check_copies()?;
-        // The worker drops the offsets of a poll that fails. So this poll only stores the mark, and the next poll
-        // fails.
+        // A copy that has lost records is marked in its source offset. The worker drops the offsets of a poll that
+        // fails. So this poll only stores the mark, and the next poll fails in `check_copies`.
         if self.mark_truncated_copies() {
             return Ok(Vec::new());
         }
@@ -431,6 +445,8 @@ impl SourceTask for MirrorTask {
             )),
             _ => error.into(),
         })?;
+
+        // An empty poll may also mean that the source cannot be reached, which `contact` finds out and reports.
         if polled.is_empty() {
             self.contact.check(consumer.cluster(), &self.warnings).await;
         } else {
@@ -445,12 +461,17 @@ impl SourceTask for MirrorTask {
             let Some((last, others)) = chunk.split_last() else { continue };
             let name = TopicPartition { topic: last.topic.clone(), partition: last.partition };
             let Some(mirrored) = self.partitions.get_mut(&name) else { continue };
+
+            // The check fails if the source topic was recreated. `report_gap` reports records that the reset policy
+            // has skipped.
             mirrored.check(&name.topic, TopicIdentity::of(consumer.cluster(), &name.topic))?;
             if self.has_reset_policy {
                 mirrored.report_gap(consumer, &name, chunk[0].offset.0, &self.warnings).await;
             }
 
             records.extend(others.iter().map(|record| mirrored.copy(record)));
+
+            // A negative leader epoch is unknown.
             mirrored.last_record =
                 Some((last.offset.0, last.leader_epoch.0)).filter(|(_, epoch)| *epoch >= 0);
             // The worker stores only a poll's last offset of each partition.

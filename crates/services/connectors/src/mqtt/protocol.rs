@@ -173,6 +173,8 @@ impl Session {
         Err(failure)
     }
 
+    /// Connects to one broker and logs in. A subscriber and a preview also subscribe. A probe only finds out whether
+    /// the broker has a session for its client id.
     async fn connect(config: &Config, address: (&str, u16), is_tls: bool, role: Role<'_>) -> Result<Self> {
         let socket = open_socket(config, address, is_tls).await?;
         let seconds = config.int("mqtt.keepalive.interval.seconds") as u16;
@@ -211,6 +213,9 @@ impl Session {
         }
 
         session.send(CONNECT, &body).await?;
+
+        // CONNACK has flags, whose lowest bit says that the broker had a session, and a return code, which is 0 for
+        // success.
         match *session.response(CONNACK).await? {
             [flags, 0] => session.is_resumed = flags & 1 == 1,
             [_, 3] => return Err(Error::retriable("the broker is unavailable")),
@@ -297,6 +302,8 @@ impl Session {
                 return Ok(Some((kind, body)));
             }
 
+            // PUBLISH has the topic, a packet id unless the QoS is 0, and the payload. Bits 1 and 2 of the first byte
+            // are the QoS.
             let length = body
                 .try_get_u16()
                 .ok()

@@ -98,6 +98,8 @@ impl SinkTask for MqttSinkTask {
         false
     }
 
+    /// Publishes the records. A record that cannot become a message is reported to the worker, which skips it or fails
+    /// the task.
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
         let mut messages = Vec::new();
         for record in records {

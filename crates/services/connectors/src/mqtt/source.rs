@@ -182,7 +182,9 @@ impl MqttTask {
         Ok(())
     }
 
+    /// Acknowledges the delivered messages, and returns the next ones as records.
     async fn next(&mut self) -> Result<Vec<SourceRecord>> {
+        // `true` says that the task has had a session, so it is a loss if the broker has forgotten it.
         if self.session.is_none() {
             self.connect(true).await?;
         }
@@ -206,6 +208,7 @@ impl MqttTask {
                 && self.is_new(message)
         });
 
+        // Only polls with records count, as in `delivered_polls`. A message has an id only at QoS 1.
         self.polls += u64::from(!messages.is_empty());
         if !ids.is_empty() {
             self.unacknowledged.push_back((self.polls, ids));

@@ -236,12 +236,14 @@ impl Binlog {
 
     /// Parses the event in a packet, verifies its checksum, and advances `end`.
     fn unpack(&mut self, packet: &Bytes) -> Result<Event> {
+        // The packet of an event begins with the byte 0.
         if packet.first() != Some(&0) {
             return Err(Error::retriable("the server has ended the stream"));
         }
         let mut bytes = packet.slice(1..);
         let header = Event::read(&bytes).ok_or_else(malformed)?;
 
+        // A format description ends with the checksum algorithm, which is 1 for CRC-32, and four bytes of checksum.
         if header.kind == event::FORMAT_DESCRIPTION {
             self.has_checksums = Some(bytes[bytes.len() - 5] == 1);
             self.end.offset = self.end.offset.max(header.end);
@@ -256,9 +258,14 @@ impl Binlog {
         }
 
         let event = Event::read(&bytes).ok_or_else(malformed)?;
+
+        // A group is the events of one transaction. Only the commit of MariaDB's two-phase ALTER changes the table.
         if event.begins_group() {
             self.in_uncommitted_alter = event.begins_uncommitted_alter();
         }
+
+        // A rotation before the first format description only repeats the requested position. An event without an end
+        // or a time was made up by the server, and is not in the file.
         if event.kind == event::ROTATE && self.has_checksums.is_some() {
             let mut body = event.body();
             let offset = body.little(8).ok_or_else(malformed)? as u32;

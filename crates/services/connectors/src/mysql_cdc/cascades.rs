@@ -140,6 +140,7 @@ impl Cascades {
 
     /// Returns the tables that a change of `table` cascades to, directly or through other tables.
     pub(super) fn reach<'a>(&'a self, table: &'a TableName, trigger: Trigger) -> BTreeSet<&'a TableName> {
+        // `width` is the number of columns in the event's row, and `Change::Update(None)` is an update of any column.
         let first = match trigger {
             Trigger::Delete => Change::Delete,
             Trigger::Update { position, width } => {

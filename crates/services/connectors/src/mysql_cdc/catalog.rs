@@ -71,6 +71,9 @@ pub(super) async fn columns(connection: &mut Connection, database: &str, table: 
         "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, IS_NULLABLE, COLUMN_DEFAULT, EXTRA, NUMERIC_PRECISION, NUMERIC_SCALE, DATETIME_PRECISION \
          FROM information_schema.COLUMNS WHERE {filter} ORDER BY ORDINAL_POSITION"
     );
+
+    // Only a constant default is kept. MariaDB shows text in quotes and an expression without, whereas MySQL marks an
+    // expression as `DEFAULT_GENERATED`.
     let column = |row: &TextRow| Column {
         name: text(row, 0).to_owned(),
         kind: kind(row),
@@ -126,6 +129,8 @@ async fn restore_labels(connection: &mut Connection, table: &str, column: &mut C
     }
     .into_iter();
 
+    // The number of a SET's label is its bit, and that of an ENUM's label is its position from 1. MySQL 5.7 converts
+    // no labels, so a row that has the label is read instead.
     for (index, label) in labels.iter_mut().enumerate() {
         let number = if is_set { 1_u64 << (index % 64) } else { index as u64 + 1 };
         let row = match converted.next() {
@@ -182,6 +187,8 @@ pub(super) async fn add_key(
     columns: &mut [Column],
 ) -> Result<()> {
     let parts = connection.query(&format!("SHOW KEYS FROM {}.{}", quote(database), quote(table))).await;
+
+    // A table that no longer exists gets no key.
     let parts = match parts {
         Err(error) if has_code(&error, NO_SUCH_TABLE) => {
             return Ok(());
@@ -234,6 +241,8 @@ pub(super) async fn definition(
         .query(&(select("CHARACTER_SET_NAME, DATA_TYPE", "COLUMNS") + " ORDER BY ORDINAL_POSITION"))
         .await?;
     let collation = connection.query(&select("TABLE_COLLATION, TABLE_TYPE", "TABLES")).await?;
+
+    // A sequence of MariaDB is listed like a table, and gets no columns here.
     if collation.first().is_some_and(|row| text(row, 1) == "SEQUENCE") {
         current.clear();
     }
@@ -260,6 +269,8 @@ pub(super) async fn definition(
     };
     Ok(collation.first().map(|collation| TableDefinition {
         columns: current.into_iter().zip(&charsets).map(column).collect(),
+
+        // A collation's name begins with its character set.
         charset: canonical_charset(text(collation, 0).split('_').next().unwrap_or_default()),
         unique_keys,
     }))
@@ -267,6 +278,8 @@ pub(super) async fn definition(
 
 /// Returns the type of a column, from its row of the query in [`columns`].
 fn kind(row: &TextRow) -> Type {
+    // By index, the row has DATA_TYPE (1), COLUMN_TYPE (2), NUMERIC_PRECISION (6), NUMERIC_SCALE (7) and
+    // DATETIME_PRECISION (8).
     let (declared, number) = (text(row, 2), |index| text(row, index).parse().unwrap_or(0));
     let integer = |bytes| Type::Integer { bytes, unsigned: declared.contains("unsigned") };
     match text(row, 1) {
@@ -279,6 +292,8 @@ fn kind(row: &TextRow) -> Type {
         "double" => Type::Double,
         "decimal" => Type::Decimal { precision: number(6), scale: number(7) },
         "bit" => Type::Bit(number(6)),
+
+        // A length of 0 means that values need no padding.
         "binary" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => Type::Binary(0),
         "enum" => Type::Enum(strings(declared)),
         "set" => Type::Set(strings(declared)),

@@ -112,6 +112,8 @@ static GEOMETRY: LazyLock<SchemaRef> = LazyLock::new(|| {
 });
 
 impl Type {
+    /// Returns the schema of this type's values. `modes` has the settings that choose between representations:
+    /// `connect_times` asks for Connect's own time types, and `precise_unsigned` for a decimal for BIGINT UNSIGNED.
     pub(super) fn schema(&self, modes: Modes) -> Schema {
         let named = |schema: Schema, name: &str| schema.named(format!("io.debezium.{name}")).version(1);
         match self {
@@ -160,7 +162,8 @@ impl Type {
 }
 
 impl Column {
-    /// Converts a cell to a value of the column's schema.
+    /// Converts a cell to a value of the column's schema. `Cell::Text` comes from a query, and the other kinds of cell
+    /// come from the binlog.
     pub(super) fn value(&self, cell: &Cell<'_>, modes: Modes) -> Result<Value> {
         let invalid = || Error::data(format!("the value is not a valid {:.60}", format!("{:?}", self.kind)));
         let text = |bytes| std::str::from_utf8(bytes).map_err(|_| invalid());
@@ -171,6 +174,8 @@ impl Column {
                     "a date such as 0000-00-00 has no value (database.zeroDateTimeBehavior=CONVERT_TO_NULL accepts that)",
                 ));
             }
+
+            // In a NOT NULL column, the epoch replaces an invalid date.
             (_, Cell::InvalidDate) if self.required => return self.value(&Cell::Micros(0), modes),
             (_, Cell::InvalidDate) => Value::Null,
             (Type::Text(charset), Cell::Bytes(bytes)) => Value::String(decode(charset, bytes)?.into_owned()),
@@ -179,6 +184,7 @@ impl Column {
                 Cell::Text(bytes),
             ) => text(bytes)?.into(),
             (Type::Integer { bytes, unsigned }, Cell::Number(bits)) => {
+                // The binlog's integers are not sign-extended, so the shifts do that.
                 let shift = 64 - 8 * u32::from(*bytes);
                 self.integer(
                     if *unsigned { i128::from(*bits) } else { i128::from((bits << shift) as i64 >> shift) },
@@ -210,6 +216,8 @@ impl Column {
                 Some(encoding) => encoding.encode(&padded(bytes, *length)).into(),
                 None => padded(bytes, *length).into(),
             },
+
+            // Labels count from 1, and 0 is the empty text that MySQL stores for an invalid value.
             (Type::Enum(_), Cell::Number(0)) => "".into(),
             (Type::Enum(labels), Cell::Number(index)) => {
                 labels.get(*index as usize - 1).ok_or_else(invalid)?.as_str().into()
@@ -218,6 +226,8 @@ impl Column {
                 let chosen = labels.iter().zip(0..64).filter(|(_, bit)| bits >> bit & 1 == 1);
                 chosen.map(|(label, _)| label.as_str()).collect::<Vec<_>>().join(",").into()
             }
+
+            // The binlog counts years from 1900, and has 0 for the year 0000.
             (Type::Year, Cell::Number(year)) => {
                 Value::Int32(if *year == 0 { 0 } else { 1900 + *year as i32 })
             }
@@ -326,6 +336,8 @@ fn geometry(bytes: &[u8], is_point: bool) -> Option<Struct> {
 
 /// Decodes text in a MySQL character set.
 pub(super) fn decode<'a>(charset: &str, bytes: &'a [u8]) -> Result<Cow<'a, str>> {
+    // `label` is the name under which `encoding_rs` knows the character set, or `None` for bytes that are read as
+    // UTF-8.
     let label = match charset {
         "utf8mb4" | "utf8mb3" | "utf8" | "ascii" | "binary" => None,
         "ucs2" | "utf16" => Some("utf-16be"),

@@ -141,6 +141,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    /// Reads the settings. `label` names the connector in the names of Debezium's schemas, such as `mysql`.
     pub(super) fn of(config: &Config, label: &'static str) -> Result<Self> {
         let word = |name: &str| config.string(name).to_ascii_lowercase();
         let (selection, snapshot) = (Selection::of(config, KEYS, "database")?, word("snapshot.mode"));
@@ -178,6 +179,8 @@ impl Settings {
             tls: match &*word("database.ssl.mode") {
                 "disabled" | "disable" => None,
                 "verify_identity" | "verify-full" => Some(tls::with_stores(stores)?),
+
+                // An empty identification algorithm checks the certificate, but not the host name.
                 mode if mode.starts_with("verify") || !stores.is_empty() => {
                     stores.insert("ssl.endpoint.identification.algorithm".to_owned(), String::new());
                     Some(tls::with_stores(stores)?)
@@ -187,7 +190,8 @@ impl Settings {
             requires_tls: word("database.ssl.mode") != "preferred",
             connect_timeout: config.millis("connect.timeout.ms"),
             server_id: match config.int("database.server.id") {
-                // The last 32 bits of a version-4 UUID are all random.
+                // 0 means that the id is unset. The last 32 bits of a version-4 UUID are all random, and bit 30 is set
+                // so that the id is neither 0 nor small.
                 0 => uuid::Uuid::new_v4().as_u128() as u32 | 1 << 30,
                 id => id as u32,
             },

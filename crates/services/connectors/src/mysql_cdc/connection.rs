@@ -131,6 +131,9 @@ impl Connection {
             | Capability::CLIENT_SECURE_CONNECTION
             | Capability::CLIENT_PLUGIN_AUTH;
         wanted.set(Capability::CLIENT_SSL, trust.is_some());
+
+        // The response begins with the capabilities, the largest packet size (1 GiB), the character set and 23
+        // reserved bytes.
         let mut response =
             [&wanted.bits().to_le_bytes()[..], &(1_u32 << 30).to_le_bytes(), &[UTF8MB4], &[0; 23]].concat();
 
@@ -146,6 +149,9 @@ impl Connection {
         }
 
         let password = settings.password.as_bytes();
+
+        // If the server names a plugin that is not supported here, the native one is tried, and the server may ask to
+        // switch.
         if scramble(&plugin, &nonce, password).is_err() {
             plugin = "mysql_native_password".to_owned();
         }
@@ -156,6 +162,7 @@ impl Connection {
         self.send(&response).await?;
 
         loop {
+            // A packet that begins with 0 is OK, and 0xfe asks to switch to another plugin with a new nonce.
             match &*self.receive().await? {
                 [0, ..] => return Ok(self),
                 [0xfe, switch @ ..] => {

@@ -230,8 +230,11 @@ impl SchemaChange {
         }
     }
 
-    /// Applies the statement to table definitions.
+    /// Applies the statement to table definitions. A table's entry is `None` if the table may exist, but its
+    /// definition is unknown.
     pub(super) fn apply(&self, definitions: &mut Definitions) {
+        // A statement that did not parse makes every table unknown that it may name. `false` says that changes of
+        // unique keys count too.
         let Some(ddl) = &self.ddl else {
             for (name, table) in &mut definitions.tables {
                 table.take_if(|_| self.may_change(name, false));
@@ -268,6 +271,8 @@ impl SchemaChange {
                 put(definitions, name, table);
             }
             Ddl::CreateTable { name, changes, .. } => {
+                // A definition is also unknown if the server may have generated the statement, and cut its labels
+                // short.
                 let charset = default_charset(changes).or(definitions.charsets.get(&name.0)).cloned();
                 let empty = charset.map(|charset| TableDefinition { charset, ..TableDefinition::default() });
                 let table = empty

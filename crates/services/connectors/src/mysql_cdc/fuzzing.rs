@@ -22,6 +22,8 @@ pub fn mysql_binlog(is_mariadb: bool, query: &[u8], table_map: &[u8], rows: &[u8
     );
 
     let mut definitions = Definitions::default();
+
+    // The 19 zeros are an event header. The same body is then read as each kind of event.
     let mut raw = Event::read(&[&[0; 19], query].concat().into())?;
     for kind in [
         event::GTID,

@@ -65,6 +65,8 @@ impl Position {
             text.split_once("..")
                 .and_then(|(from, to)| Some(Coordinates::parse(from)?..Coordinates::parse(to)?))
         };
+
+        // `skipped` has the later parts of the binlog whose transactions were already captured from another server.
         let skipped = string("skipped").filter(|_| !is_edited).into_iter().flat_map(|text| text.split(','));
 
         Ok(Self {
@@ -170,6 +172,7 @@ pub(super) async fn check_server(connection: &mut Connection) -> Result<Server> 
         .await?;
     let value = |name: &str| rows.iter().find(|row| text(row, 0) == name).map(|row| text(row, 1));
 
+    // A variable that this kind of server lacks counts as right.
     let wrong = NEEDED.iter().filter(|(name, needed)| value(name).is_some_and(|value| value != *needed));
     let wrong: Vec<_> = wrong.map(|(name, needed)| format!("{name}='{needed}'")).collect();
     if !wrong.is_empty() {

@@ -56,6 +56,7 @@ fn text<'a>(bytes: &'a [u8], charset: Option<&String>) -> Cow<'a, str> {
 impl<'a> QueryEvent<'a> {
     /// Returns `None` if the event is malformed or has no statement.
     pub(super) fn read(event: &'a Event, charsets: &'a Charsets, is_mariadb: bool) -> Option<Self> {
+        // `extra` is the number of further bytes in the fixed part of the event.
         let extra = match event.kind {
             event::QUERY | event::COMPRESSED_QUERY => 0,
             event::EXECUTE_LOAD_QUERY => 13,
@@ -74,8 +75,11 @@ impl<'a> QueryEvent<'a> {
         let _nul = body.byte()?;
 
         let (sql_mode, collations) = session(Cursor(variables)).unwrap_or_default();
+
+        // The collations are those of the client, the connection and the server.
         let [client, _, server] = collations.map(|id| charsets.get(&id));
         let sql = if event.kind == event::COMPRESSED_QUERY {
+            // A compressed statement begins with its length, whose width is in the low three bits of the first byte.
             let (width, mut bytes) = (body.byte()? & 7, Vec::new());
             body.take(width.into())?;
             flate2::read::ZlibDecoder::new(body.0).take(STATEMENT_BYTES_MAX).read_to_end(&mut bytes).ok()?;
@@ -87,6 +91,8 @@ impl<'a> QueryEvent<'a> {
         let (database, dialect) = (String::from_utf8_lossy(database), Dialect { is_mariadb, sql_mode });
         let server_charset = server.map(String::as_str);
         let mut query = Self { thread, database, sql, dialect, has_failed: error != 0, server_charset };
+
+        // MySQL appends these words to the CREATE TABLE that it generates for CREATE TABLE … SELECT.
         if body.0.ends_with(b" START TRANSACTION") {
             query.mark_transactional();
         }

@@ -142,7 +142,10 @@ impl Repairs {
         }
     }
 
-    /// Takes one step between two transactions, of which the last has ended at `committed`.
+    /// Takes one step between two transactions, of which the last has ended at `committed`: continues a repair, checks
+    /// the catalog, or begins a repair that is due.
+    ///
+    /// A repair sends all rows of a table again. A probe only finds out whether the table's topic has had records.
     pub(super) async fn next(
         &mut self,
         committed: &Position,
@@ -168,6 +171,9 @@ impl Repairs {
                 self.catch_up_to = Position::newest(&mut connection).await?;
                 connection.close().await;
             }
+
+            // Tables that a foreign key's cascade may have changed are marked as diverged. No repair begins until the
+            // stream has reached `catch_up_to`, the end of the binlog at this check.
             self.follow_cascades(settings);
             self.is_behind_check = true;
             self.is_current = true;
@@ -182,6 +188,10 @@ impl Repairs {
                 Snapshot::for_repair(&table, committed.clone(), settings.clone(), context.clone()).await;
             let mut watch = watch.lock();
             watch.set_waiting(matches!(begun, Ok(None)));
+
+            // `Ok(None)` means that a streamed transaction may not be visible yet, so the repair is tried again after
+            // another check. An error that is not retriable cancels the repair, and `false` says that not all rows
+            // were sent.
             match begun {
                 Ok(Some(snapshot)) => self.running = Some(Box::new(Repair::new(table, snapshot))),
                 Ok(None) => self.is_current = false,
@@ -233,6 +243,8 @@ pub(super) async fn observe(
             integer if integer.ends_with("int") => integer,
             _ => text(&row, 4),
         };
+
+        // Every column of the primary key gets the position 0, because the query does not show their order.
         let column = Column {
             name: text(&row, 2).to_owned(),
             kind: kind.to_owned(),

@@ -65,6 +65,8 @@ async fn by_coordinates(
         )));
     }
 
+    // The shortcut needs the fingerprint of the last event, and an offset that has GTIDs exactly if the server assigns
+    // them. An error of the read leads to the full search below.
     if let Some(last) = stored.last_event.filter(|_| stored.gtids.is_some() == server.has_gtids) {
         // Checking only the last event avoids reading the whole file. The read fails if no event starts there.
         let mut binlog = Binlog::scan(settings, &Coordinates { offset: last.start, ..at.clone() }).await?;
@@ -80,6 +82,8 @@ async fn by_coordinates(
             "the position {at} is gone: the binlog has other events there, so it was reset or belongs to another server"
         )));
     }
+
+    // The stored GTIDs are kept while they include transactions after this position, which are to be skipped.
     let gtids = stored.gtids.clone().filter(|_| !stored.skipped.is_empty()).or(found.gtids);
     Ok(Resumption::At(Position {
         gtids,
@@ -171,6 +175,10 @@ async fn by_gtids(
 
     let own_id =
         connection.query("SELECT @@server_id").await?.first().and_then(|row| text(row, 0).parse().ok());
+
+    // `seen` has the captured transactions that the scan has passed. `first` is the boundary before the first
+    // transaction that was not captured, and `skipping_from` the start of a run of captured ones after it. A boundary
+    // is a position with the fingerprint of the event before it.
     let mut first = None;
     let mut skipped = Vec::<Range<Coordinates>>::new();
     let mut skipping_from = None;

@@ -164,6 +164,7 @@ impl History {
         self.encoded.get_or_init(encode).as_ref()
     }
 
+    /// Reads the text that `encode` returns. Returns `None` if the text is malformed, or has a newer format.
     pub(super) fn decode(text: &str) -> Option<Self> {
         type Column = (String, bool, bool, Option<String>, Vec<String>, Option<i32>);
         type Table = (String, Json, Json, Vec<Column>);
@@ -189,6 +190,8 @@ impl History {
                 family: families[index].as_str().map(str::to_owned),
                 ..column(stored)
             };
+
+            // An older format stored only whether the table has a unique key.
             let unique_keys = match keys {
                 Json::Bool(has_any) => Vec::from_iter(has_any.then(UniqueKey::default)),
                 keys => {

@@ -92,6 +92,9 @@ impl PendingDdl {
 
         let stored = stored.filter(|stored| fits(stored));
         let Some(current) = current else { return stored.ok_or_else(unknown) };
+
+        // Pending DDL is what the binlog has after the stream's position. `keeps` is true if none of it may change the
+        // table, so that the catalog's definition holds here too.
         if self.keeps(name, &current) {
             return match (stored, fits(&current)) {
                 (Some(stored), true) if stored.has_types() => Err(unlogged()),
@@ -106,7 +109,7 @@ impl PendingDdl {
         let mut replayed =
             Definitions { tables: [(name.clone(), Some(stored.clone()))].into(), ..Definitions::default() };
         for change in self.changes() {
-            // The table may have another name for a while.
+            // The table may have another name for a while. `false` says that changes of unique keys count too.
             if replayed.tables.keys().any(|name| change.may_change(name, false)) {
                 change.apply(&mut replayed);
             }
@@ -138,6 +141,8 @@ pub(super) async fn complete(history: &mut History, position: &Position, setting
             } else {
                 Ok(None)
             };
+
+            // A lasting error makes the definition unknown, unless the table is captured.
             let definition = match definition {
                 Err(error) if !error.is_retriable() && !settings.takes_table(&database, &name) => None,
                 definition => definition?,

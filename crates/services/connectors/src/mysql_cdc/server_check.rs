@@ -52,8 +52,10 @@ pub(super) async fn missing_statements(config: Config) -> Result<Vec<String>> {
 
     let rows = connection.query("SHOW GRANTS").await?;
     let grants = Vec::from_iter(rows.iter().map(|row| text(row, 0)));
-    // The privileges of a role are not all listed, so only a probe can tell that one is missing.
     let has_roles = grants.iter().any(|grant| grant.starts_with("GRANT") && !grant.contains(" ON "));
+
+    // The privileges of a role are not all listed, so they count as present. Only a probe can tell that one is
+    // missing.
     let has = |privilege: &str| {
         has_roles
             || grants.iter().any(|grant| grant.contains(privilege) || grant.contains("ALL PRIVILEGES ON *.*"))

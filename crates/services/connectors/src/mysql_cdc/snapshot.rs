@@ -110,6 +110,10 @@ impl Snapshot {
     ) -> Result<Self> {
         prepare(&mut connection).await?;
         let mut kept = None;
+
+        // `lock_timeout` is `None` with `snapshot.locking.mode=none`. `lock` blocks commits on a second connection,
+        // and `keeps_lock` holds that until the snapshot ends. MariaDB tells the position of a snapshot without a
+        // lock.
         let at = match settings.lock_timeout {
             _ if settings.starts_at_oldest => Position::oldest(&mut connection).await?,
             _ if settings.snapshot == SnapshotMode::Never || context.is_preview() => {
@@ -159,6 +163,8 @@ impl Snapshot {
         } else {
             Box::pin(resume::identify(&at, &mut connection, &server, &settings)).await?
         };
+
+        // If the binlog has no column names, the position needs the table definitions from the catalog.
         if !server.logs_column_names && !context.is_preview() {
             position.complete_history(&settings).await?;
         }
@@ -200,6 +206,7 @@ impl Snapshot {
                 return Ok(None);
             }
         } else {
+            // MySQL tells no position of a snapshot, so a brief lock waits for the commits that are under way.
             let timeout = settings
                 .lock_timeout
                 .ok_or_else(|| Error::config("cannot wait for commits with snapshot.locking.mode=none"))?;
@@ -221,6 +228,8 @@ impl Snapshot {
         }))
     }
 
+    /// Creates a snapshot of `tables` on a connection that is prepared for it. `position` is the place in the binlog
+    /// that the rows belong to.
     fn new(
         connection: Connection,
         settings: Arc<Settings>,
@@ -228,6 +237,7 @@ impl Snapshot {
         position: Position,
         mut tables: Vec<Listed>,
     ) -> Self {
+        // Tables are taken from the end of the list. "first" is the `source.snapshot` of the first row.
         tables.reverse();
         let origin = Origin {
             snapshot: "first",
@@ -260,6 +270,8 @@ impl Snapshot {
         self.is_finished.then(|| self.position.clone())
     }
 
+    /// Returns the next rows, as events with the operation `r`. The newest record waits in `held` until it is known
+    /// whether it is the last one, which is marked.
     pub(super) async fn next(&mut self) -> Result<Vec<SourceRecord>> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for _ in 0..self.settings.batch {
@@ -317,6 +329,9 @@ impl Snapshot {
                 envelope::mark_last(&mut last.value.value)?;
                 records.push(last);
             }
+
+            // Only the initial snapshot stores an offset. One with a request, from a signal or for a repair, leaves
+            // that to the stream.
             if self.request.is_none() {
                 let offset =
                     StoredHistory::new(self.context.clone(), partition.clone()).offset(&self.position);
@@ -344,6 +359,8 @@ impl Snapshot {
                 records.push(origin.schema_change(&self.settings, database, Some(name), text(&row, 1))?);
             }
         }
+
+        // With `SnapshotMode::Never`, only a preview or a request, from a signal or for a repair, reads rows.
         if self.settings.snapshot == SnapshotMode::Never
             && !self.context.is_preview()
             && self.request.is_none()
@@ -370,6 +387,8 @@ impl Snapshot {
         let sql = format!("SELECT {} FROM {from}", list.collect::<Vec<_>>().join(", "));
 
         let table = Table::new(database, name, columns, &self.settings)?;
+
+        // `declare` has the worker prepare the table's topic. The tally tells a repair which table was opened.
         table.layout.declare(&self.settings.selection, &self.context);
         self.tally.open(&table.layout);
         self.open = Some(table);

@@ -106,6 +106,8 @@ impl Running {
 
         let mut connection = Connection::open(&settings).await?;
         let server = position::check_server(&mut connection).await?;
+
+        // With `ottla.table.topics`, `declare` has the worker prepare each table's topic.
         if settings.selection.has_table_topics {
             for table in captured_tables(&mut connection, &settings).await? {
                 declare(&mut connection, &table.database, &table.name, &settings, &context).await?;
@@ -122,6 +124,9 @@ impl Running {
                         Stream::start(connection, position, settings, context).await?,
                     )));
                 }
+
+                // A gap means that changes since the stored position are gone. If that is tolerated, a new snapshot
+                // follows.
                 Resumption::Gap(reason) if settings.tolerates_gap => settings.selection.report_gap(reason),
                 Resumption::Gap(reason) => {
                     return Err(Error::fatal(format!(
@@ -155,11 +160,13 @@ impl Running {
         Ok(())
     }
 
+    /// Takes one step in the current phase, and returns its records.
     async fn next(&mut self) -> Result<Vec<SourceRecord>> {
         match &mut self.phase {
             Phase::Disconnected => self.phase = self.connect().await?,
             Phase::Finished => tokio::time::sleep(Duration::from_secs(1)).await,
             Phase::Snapshot(snapshot) => {
+                // This check notices a table's topic that is deleted during the snapshot.
                 self.settings.selection.check_topics(&self.context);
                 let records = snapshot.next().await?;
                 if let Some(position) = snapshot.finished_at() {
@@ -168,6 +175,8 @@ impl Running {
                 }
                 return Ok(records);
             }
+
+            // Changed include or exclude lists are stored once streaming begins, in a poll of their own.
             Phase::Stream(_) if let Some(change) = self.list_change.take() => change.store(&self.context),
             Phase::Stream(stream)
                 if stream.may_have_other_tables
@@ -182,6 +191,9 @@ impl Running {
             Phase::Stream(stream) => {
                 let records = stream.next().await?;
                 self.resume = Some(stream.committed().clone());
+
+                // The table watch, which tracks the topics that differ from their tables, stores its state only
+                // between transactions.
                 if stream.is_between_transactions() {
                     self.settings.selection.watch.lock().save(&self.context);
                 }

@@ -52,6 +52,7 @@ pub(super) fn classify(sql: &str, database: &str, dialect: Dialect) -> Statement
         return Statement::XaRollback(id.to_owned());
     }
 
+    // Only the start of an insert is needed for its table. `skip_settings` skips MariaDB's `SET STATEMENT … FOR`.
     let is_insert = tokens(sql, dialect).next().is_some_and(|verb| verb.is("INSERT|REPLACE"));
     let all: Vec<_> =
         tokens(sql, dialect).take(if is_insert { INSERT_TOKENS_MAX } else { usize::MAX }).collect();
@@ -72,6 +73,8 @@ pub(super) fn classify(sql: &str, database: &str, dialect: Dialect) -> Statement
             .and_then(|()| table(input, database))
             .map(|name| Statement::Change(vec![name])),
         "UPDATE" | "DELETE" | "WITH" => Some(Statement::Change(joined_tables(input, database))),
+
+        // The server logs these statements only for a call of a stored function that changes data.
         "SELECT" | "DO" => table(input, database).map(Statement::FunctionCall),
         "TRUNCATE" => table(input, database).map(Statement::Truncate),
         "CREATE" | "ALTER" | "DROP" | "RENAME" => ddl(input, database),

@@ -106,12 +106,15 @@ pub(super) struct Stream {
 }
 
 impl Stream {
+    /// Starts reading the binlog at `position`.
     pub(super) async fn start(
         mut connection: Connection,
         position: Position,
         settings: Arc<Settings>,
         context: SourceTaskContext,
     ) -> Result<Self> {
+        // `begin_streaming` tells the table watch, which tracks the topics that differ from their tables, that any
+        // snapshot has ended.
         settings.selection.begin_streaming(&context);
         let charsets = catalog::charsets(&mut connection).await?;
         Ok(Self {
@@ -167,6 +170,8 @@ impl Stream {
             return Err(error);
         }
 
+        // A repair sends all rows of a table again, to a topic that no longer matches it. These two calls note what
+        // may make a check or a repair due.
         self.repairs.note_position(&self.binlog.end, &self.settings);
         self.repairs.follow_worker(&self.settings, &self.context);
         if self.is_between_transactions() && self.repairs.has_work(&self.binlog.end) {
@@ -182,11 +187,13 @@ impl Stream {
             }
         }
 
+        // A signal requests a snapshot, for which the stream is paused.
         self.read_signal().await?;
         if self.is_paused {
             return Box::pin(self.requested_rows()).await;
         }
 
+        // If complete transactions precede an error, they are returned first, and the error in the next poll.
         if let Err(error) = self.read_batch().await {
             let error = error.within(format!("the binlog at {}:{}", self.origin.file, self.origin.offset));
             if self.committed_records.is_none() {
@@ -217,6 +224,7 @@ impl Stream {
             .map(|record| SourceRecord { record, source_partition: partition.clone(), source_offset: None })
             .collect();
 
+        // Without records, a new position is stored at most once in `IDLE_INTERVAL`.
         let is_due = self
             .reported
             .as_ref()
@@ -274,6 +282,7 @@ impl Stream {
             return Ok(std::mem::take(&mut self.records).into_iter().map(source).collect());
         }
 
+        // When no request is left, streaming resumes with the commit that the pause has deferred.
         let Some(request) = self.requests.front().cloned() else {
             self.is_paused = false;
             self.reported = None;
@@ -303,6 +312,9 @@ impl Stream {
             self.snapshot = None;
             self.context.progress(None);
         }
+
+        // `tolerate` turns the error into a warning if the request has conditions, which would fail again after each
+        // restart.
         rows.or_else(|error| request.tolerate(error, &self.settings.selection.warnings).map(|()| Vec::new()))
     }
 
@@ -388,10 +400,14 @@ impl Stream {
         Ok(())
     }
 
+    /// Handles an event by its type. `reject` and `reject_rows` fail the task, unless errors are tolerated.
     async fn dispatch(&mut self, header: &Event) -> Result<()> {
         let body = header.body();
         match header.kind {
             event::TABLE_MAP => self.map_table(body.0).await?,
+
+            // The kinds for inserts, updates and deletes are consecutive. Only the newer ones have extra data in their
+            // header.
             event::WRITE_ROWS_V1..=event::DELETE_ROWS_V1 => {
                 self.rows(header.kind - event::WRITE_ROWS_V1, false, body)?
             }
@@ -405,6 +421,8 @@ impl Stream {
                     body.0.get(usize::from(header.kind == event::ROWS_QUERY)..).ok_or_else(malformed)?;
                 self.origin.query = Some(String::from_utf8_lossy(text).into_owned());
             }
+
+            // The start or rollback of MariaDB's two-phase ALTER changes no table.
             event::QUERY | event::COMPRESSED_QUERY if self.binlog.in_uncommitted_alter => self.commit()?,
             event::QUERY | event::COMPRESSED_QUERY | event::EXECUTE_LOAD_QUERY => self.query(header).await?,
             event::ANONYMOUS_GTID => (self.origin.gtid, self.committed.gtids) = (None, None),
@@ -482,10 +500,14 @@ impl Stream {
         Ok(())
     }
 
-    /// Turns a rows event into records. `change` is 0 for inserts, 1 for updates and 2 for deletes.
+    /// Turns a rows event into records. `change` is 0 for inserts, 1 for updates and 2 for deletes. `has_extra` tells
+    /// whether the header has extra data, whose length includes its own two bytes.
     fn rows(&mut self, change: u8, has_extra: bool, mut body: Cursor<'_>) -> Result<()> {
         let (operation, has_before, has_after) =
             [("c", false, true), ("u", true, true), ("d", true, false)][usize::from(change)];
+
+        // The header has the table's id, the number of columns, and a bitmap of the columns that are present. An
+        // update has two bitmaps.
         let mut read_header = || {
             let (id, _flags) = (body.little(6)?, body.little(2)?);
             let extra = if has_extra { body.little(2)?.checked_sub(2)? } else { 0 };
@@ -498,12 +520,16 @@ impl Stream {
         };
 
         let (id, count, is_full) = read_header().ok_or_else(malformed)?;
+
+        // Deletes and updates are noted even for tables that are not captured, because they may cascade through
+        // foreign keys.
         if !has_after {
             self.repairs.note_delete(id, &self.settings);
         } else if has_before {
             self.repairs.note_update(id, is_full.then_some(body), &self.settings);
         }
 
+        // A table that is not captured has no description, and its rows are skipped.
         let mapped = match self.tables.iter().find(|(known, _)| *known == id) {
             Some((_, Some(mapped))) if !self.settings.selection.skips(operation) => mapped.clone(),
             None if !body.0.is_empty() => {

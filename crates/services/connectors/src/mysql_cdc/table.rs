@@ -21,6 +21,7 @@ pub(super) struct Table {
 }
 
 impl Table {
+    /// Builds the layout of a table's records. A default that cannot be converted is left out of the schema.
     pub(super) fn new(database: &str, name: &str, columns: Vec<Column>, settings: &Settings) -> Result<Self> {
         let modes = settings.modes;
         let schemas: Vec<_> = columns.iter().map(|column| column.kind.schema(modes)).collect();

@@ -255,7 +255,9 @@ impl<'a> ColumnReader<'a> {
         }
     }
 
-    /// Reads the type of the column `name`, whose type code is `code`. Returns an error for an unsupported type.
+    /// Reads the type of the column `name`, whose type code is `code`. `known` is the column's definition from the
+    /// history, for an event that lacks the optional metadata. Returns `None` if the event is malformed, and an error
+    /// for an unsupported type.
     fn type_and_encoding(
         &mut self,
         code: u8,
@@ -270,6 +272,9 @@ impl<'a> ColumnReader<'a> {
 
         let integer = |bytes| (Type::Integer { bytes, unsigned }, Encoding::Number(bytes));
         let short_prefix = |length: usize| Encoding::Prefixed(if length < 256 { 1 } else { 2 });
+
+        // `meta` has the parameters of each type, such as a size or a number of digits. The second argument of `text`
+        // is the length of a fixed-length column, or else 0.
         let type_and_encoding = match code {
             code::TINY => integer(1),
             code::SHORT => integer(2),
@@ -355,7 +360,8 @@ impl<'a> ColumnReader<'a> {
     }
 }
 
-/// Whether a column can appear in a table map with this type and code.
+/// Whether a column can appear in a table map with this type and code. A family groups the types that have the same
+/// code and meaning in the binlog. A column whose family is not known fits any type.
 fn has_type(known: &ColumnDefinition, logged: &Type, code: u8) -> bool {
     let Some(family) = known.family.as_deref() else { return true };
     match logged {

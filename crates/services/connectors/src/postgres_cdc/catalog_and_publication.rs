@@ -191,7 +191,8 @@ impl Session {
         Ok(())
     }
 
-    /// Creates or alters the publication for these tables, as `publication.autocreate.mode` allows.
+    /// Creates or alters the publication for these tables, as `publication.autocreate.mode` allows. `continues` means
+    /// that the stream goes on without a snapshot, so that the earlier rows of a newly published table are missed.
     async fn publish_tables(&mut self, mut tables: Vec<Listed>, continues: bool) -> Result<()> {
         super::replica_identity::apply(self, &tables).await?;
         let name = self.settings.publication.clone();
@@ -207,6 +208,7 @@ impl Session {
             )));
         }
 
+        // `known` tells whether the publication exists. Only the mode `filtered` alters an existing one.
         let known = is_via_root.is_some();
         let options = if self.settings.via_root { " WITH (publish_via_partition_root)" } else { "" };
         if known && self.settings.publish != "filtered" {
@@ -217,6 +219,9 @@ impl Session {
         }
         let quoted = quote(&name);
 
+        // `complete_parents` adds the partitioned tables whose partitions are all chosen, so that future partitions
+        // are published too. `is_own` stands for `ottla.table.topics`, with which the publication may begin without
+        // tables.
         tables.extend(self.complete_parents(&tables).await?);
         let is_own = self.settings.selection.has_table_topics;
         let listed = table_list(&tables);
@@ -292,6 +297,9 @@ impl Session {
 
         let tables = self.tables().await?;
         let mut unpublished = self.unpublished(&tables).await?;
+
+        // `true` says that the stream continues without a snapshot. A table that was already reported causes no new
+        // attempt.
         if unpublished.iter().any(|table| !self.reported.contains(&table.path)) {
             self.publish_tables(tables.clone(), true).await?;
             // The tables are listed again, because a root may have replaced its partitions. A table that is newer than
@@ -302,6 +310,7 @@ impl Session {
             unpublished = self.unpublished(&current).await?;
         }
 
+        // `gone` describes an entry of the include list that matched a table earlier, and no longer does.
         let selection = &self.settings.selection;
         let names = Vec::from_iter(tables.iter().map(|(_, schema, name)| format!("{schema}.{name}")));
         let gone = selection.check_entries(&names);
@@ -408,8 +417,9 @@ impl Session {
         }
     }
 
-    /// Builds a table from its columns, with their constraints and defaults from the catalog. `logged_key` applies if
-    /// the catalog's key has fewer columns.
+    /// Builds a table from its columns, with their constraints and defaults from the catalog. `table` is its OID, and
+    /// each column has a name, a type OID and a type modifier. `logged_key` has the key's columns according to the
+    /// log, and applies if the catalog's key has fewer columns.
     async fn table(
         &mut self,
         table: u32,
@@ -424,6 +434,8 @@ impl Session {
                    LEFT JOIN pg_index i ON i.indrelid = a.attrelid AND i.indisprimary WHERE a.attrelid = $1 AND a.attnum > 0";
         let what = format!("read the key of {schema}.{name}");
         let rows = self.client.query(sql, &[&table]).await.map_err(|error| postgres_failed(&what, &error))?;
+
+        // For each column, `known` has NOT NULL, the position in the primary key, and the default.
         let mut known: HashMap<String, (bool, Option<i32>, Option<String>)> =
             rows.iter().map(|row| (row.get(0), (row.get(1), row.get(2), row.get(3)))).collect();
 
@@ -464,7 +476,8 @@ impl Session {
         Ok(table)
     }
 
-    /// Resolves a type by its OID, including its base or element type.
+    /// Resolves a type by its OID, including its base or element type. `modifier` is the column's precision or length,
+    /// or -1 if it has none.
     async fn kind(&mut self, oid: u32, modifier: i32) -> Result<SqlType> {
         let mut kind = match self.types.get(&oid) {
             Some(kind) => kind.clone(),
@@ -478,6 +491,7 @@ impl Session {
                     // The type has since been dropped. Its values can still be read as text.
                     None => SqlType { modifier: -1, ..SqlType::default() },
                     Some(row) => {
+                        // Only a domain has a base type, and only an array an element type. The OID 0 means none.
                         let (base, element): (u32, u32) = (row.get(1), row.get(3));
                         if base != 0 {
                             Box::pin(self.kind(base, row.get(2))).await?

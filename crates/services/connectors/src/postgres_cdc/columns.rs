@@ -100,6 +100,9 @@ pub(super) struct ColumnFormat {
 }
 
 impl ColumnFormat {
+    /// Chooses the schema of a type, and the reader of its text. `forms` has the settings that choose between
+    /// representations. A negative modifier means that the column declares no precision or length. An unknown type is
+    /// text.
     pub(super) fn of(kind: &SqlType, forms: &ValueModes) -> Self {
         let form = |schema, reader| Self { schema, reader };
         let connect = forms.times == Times::Connect;
@@ -254,6 +257,7 @@ impl ColumnFormat {
             number => number.read(&byte.to_string()),
         };
 
+        // An array whose elements cannot hold the text gets one number for each of its bytes.
         let value = match &self.reader {
             Reader::Array(of) => scalar(of)
                 .map(|value| vec![value])
@@ -324,6 +328,8 @@ impl Reader {
         }
     }
 
+    /// Parses the server's text of a value. Returns `None` if the text is invalid, or the schema cannot hold the
+    /// value.
     fn read(&self, text: &str) -> Option<Value> {
         let timestamp = || sql_datetime::read_timestamp(text, Zone::default());
         Some(match self {
@@ -350,6 +356,8 @@ impl Reader {
             Self::TimeMs => Value::Int32(i32::try_from(sql_datetime::read_time(text)? / 1000).ok()?),
             Self::TimeMicros => Value::Int64(sql_datetime::read_time(text)?),
             Self::ConnectTime => Value::Time(i32::try_from(sql_datetime::read_time(text)? / 1000).ok()?),
+
+            // The two infinities have the numbers that PostgreSQL's JDBC driver gives them.
             Self::TimestampMs | Self::TimestampMicros if text == "infinity" => {
                 Value::Int64(sql_datetime::INFINITY_MS)
             }
@@ -368,6 +376,8 @@ impl Reader {
             Self::ZonedTime => {
                 Value::String(sql_datetime::write_time(sql_datetime::read_zoned_time(text)?) + "Z")
             }
+
+            // An interval with years or months has no exact length.
             Self::Duration(Durations::ExactMicros) if text.split('T').next()?.contains(['Y', 'M']) => {
                 return None;
             }

@@ -155,6 +155,8 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    /// Reads the settings. `tolerates_gap` is set if a slot that does not continue the stored offset is accepted,
+    /// instead of failing the task.
     pub(super) fn of(config: &Config) -> Result<Self> {
         let text = |name: &str| config.string(name).to_owned();
         let word = |name: &str| config.string(name).to_ascii_lowercase();

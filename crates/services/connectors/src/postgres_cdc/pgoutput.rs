@@ -106,6 +106,8 @@ pub(super) fn read(bytes: &[u8]) -> Result<Change<'_>> {
     read_change(&mut reader).ok_or_else(|| Error::fatal("the server sent a change that cannot be read"))
 }
 
+/// Reads one message, or returns `None` if it is malformed. The first byte is its type: Relation, Insert, Update,
+/// Delete, Truncate or Message. Before a row, `N` marks the new row, `K` the old key and `O` the whole old row.
 fn read_change<'a>(reader: &mut Reader<'a>) -> Option<Change<'a>> {
     Some(match reader.byte()? {
         b'R' => {
@@ -149,6 +151,8 @@ fn read_change<'a>(reader: &mut Reader<'a>) -> Option<Change<'a>> {
         }
         b'T' => {
             let count = reader.int()?;
+
+            // This byte has the options CASCADE and RESTART IDENTITY.
             reader.byte()?;
             Change::Truncate { relations: (0..count).map(|_| reader.int()).collect::<Option<_>>()? }
         }

@@ -145,6 +145,9 @@ impl Repairs {
         Ok(())
     }
 
+    /// Begins the repair of a table, or the probe that finds out whether its topic has had records. `position` is the
+    /// LSN up to which changes were streamed. While a transaction that has written to the table is open, nothing
+    /// begins.
     async fn begin(
         &mut self,
         table: TableName,
@@ -172,6 +175,9 @@ impl Repairs {
             .await
             .map_err(|error| failed("open a session", &error))?;
         let request = Arc::new(Request::for_repair(&table));
+
+        // The snapshot needs no slot. An error that is not retriable cancels the repair, and `false` says that not all
+        // rows were sent.
         match Snapshot::begin(repair_session, None, partition.clone(), Some((request, position))).await {
             Ok(snapshot) => self.running = Some(Box::new(Repair::new(table, snapshot))),
             Err(error) => watch.lock().repaired(&table, abandoned(error)?, false),

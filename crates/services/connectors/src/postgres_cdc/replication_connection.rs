@@ -121,6 +121,8 @@ impl ReplicationConnection {
         }
     }
 
+    /// Answers the server's requests for authentication (`R`) until it is ready (`Z`) or sends an error (`E`). Other
+    /// messages are ignored.
     async fn log_in(&mut self, user: &str, password: &str) -> Result<()> {
         let mut scram: Option<sasl::ScramSha256> = None;
         loop {
@@ -194,6 +196,7 @@ impl ReplicationConnection {
         position: u64,
         confirmed: u64,
     ) -> Result<Reader> {
+        // Logical decoding messages can be requested since PostgreSQL 14.
         let version = self.command("SHOW server_version_num").await?.concat().pop().flatten();
         let version: u32 = version.and_then(|text| text.parse().ok()).ok_or_else(malformed)?;
         let messages = if version >= 140_000 { ", messages 'true'" } else { "" };
@@ -208,6 +211,8 @@ impl ReplicationConnection {
         let mut message = BytesMut::new();
         frontend::query(&sql, &mut message).map_err(|error| Error::config(error.to_string()))?;
         self.send(&message).await?;
+
+        // `W` is CopyBothResponse, which begins the stream, and `E` is an error.
         loop {
             match self.receive().await? {
                 (b'W', _) => break,
@@ -239,6 +244,8 @@ impl ReplicationConnection {
         let mut due = Instant::now() + interval;
         let (mut waiting, mut bytes) = (Vec::new(), 0);
         loop {
+            // The task either reads, or waits to hand over what it has read. After a short read it pauses, because the
+            // server sends each change separately, and a wake-up for each costs more than decoding it.
             let full = !waiting.is_empty();
             tokio::select! {
                 permit = events.reserve(), if full => {
@@ -252,6 +259,8 @@ impl ReplicationConnection {
                     let mut next = Some(message?);
                     while let Some((kind, body)) = next {
                         bytes += body.len();
+
+                        // `d` is CopyData, `E` an error, and `c` CopyDone.
                         match kind {
                             b'd' => {
                                 let (event, wants_status) = read_event(body)?;
@@ -337,6 +346,9 @@ fn read_row(mut body: Bytes) -> Option<Vec<Option<String>>> {
 
 /// Returns the message's event, if any, and whether the server requests a status update.
 fn read_event(mut body: Bytes) -> Result<(Option<Event>, bool)> {
+    // `k` is a keepalive: the end of the WAL, the server's time, and whether it wants a reply. `w` is WAL data: its
+    // LSN, the end of the WAL, the time, and a message of the plugin. The skipped fields of Begin (`B`) and Commit
+    // (`C`) are flags and the commit's LSN.
     let mut read = || -> std::result::Result<_, bytes::TryGetError> {
         Ok(match body.try_get_u8()? {
             b'k' => {

@@ -39,7 +39,8 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     /// Begins a snapshot as of the slot's creation. For an existing slot the snapshot is as of now, so that slot's
-    /// pending changes are delivered again. `requested` is a signal, with the position of its transaction.
+    /// pending changes are delivered again. `requested` is a signal or a repair, with the position of the stream. Such
+    /// a snapshot, like a preview, has no slot. `partition` is the source partition of the records.
     pub(super) async fn begin(
         session: Session,
         mut slot: Option<Slot>,
@@ -64,6 +65,8 @@ impl Snapshot {
         } else {
             tables.retain(|(_, schema, name)| session.settings.selection.snapshot.takes(schema, name));
         }
+
+        // Tables are taken from the end of the list. The lock blocks ALTER TABLE and TRUNCATE until the snapshot ends.
         tables.reverse();
         let oids: Vec<u32> = tables.iter().map(|(oid, ..)| *oid).collect();
         lock(&session, &tables, &oids).await?;
@@ -122,6 +125,9 @@ impl Snapshot {
             let Some((table, rows)) = &mut self.open else {
                 let Some((oid, schema, name)) = self.tables.pop() else {
                     self.ended = true;
+
+                    // The newest record waits in `held`, so that the last one can be marked. Only that one has an
+                    // offset, and only if there is a slot.
                     if let Some(mut last) = self.held.take() {
                         last.source_offset =
                             self.slot.as_ref().map(|slot| offset(slot.position, None, self.origin.micros));

@@ -110,6 +110,8 @@ impl CaptureTask {
             return Ok(Phase::Finished);
         }
 
+        // The slot is claimed for as long as the session lasts. The argument of `publish` says that the stream
+        // continues without a snapshot. `declare` has the worker prepare the tables' topics.
         slot_claim::claim(&session, self.resume.is_some()).await?;
         session
             .publish(self.resume.is_some() && !(is_start && settings.snapshot == SnapshotMode::Always))
@@ -145,6 +147,7 @@ impl CaptureTask {
             _ => !slot.resumes,
         };
         if !needs_snapshot {
+            // Without a snapshot, a table that changed lists have added lacks its earlier rows, which is reported.
             if let Some(change) = &self.list_change
                 && settings.snapshot != SnapshotMode::Never
             {
@@ -166,13 +169,18 @@ impl CaptureTask {
         Ok(Phase::Stream(Box::new(stream)))
     }
 
+    /// Takes one step in the current phase, and returns its records. `false` tells `connect` that this is a reconnect.
     async fn next(&mut self, settings: &Arc<Settings>) -> Result<Vec<SourceRecord>> {
         match &mut self.phase {
             Phase::Disconnected => self.phase = self.connect(settings, false).await?,
             Phase::Finished => tokio::time::sleep(std::time::Duration::from_secs(1)).await,
+
+            // Changed include or exclude lists are stored once streaming begins, in a poll of their own.
             Phase::Stream(_) if let Some(change) = self.list_change.take() => change.store(&self.context),
             Phase::Stream(stream) => {
                 let records = stream.next().await?;
+
+                // An idle offset moves past WAL without records, so that the server can release it.
                 if records.is_empty()
                     && let Some(mut offset) = stream.idle_offset()
                 {
@@ -186,6 +194,7 @@ impl CaptureTask {
                 return Ok(records);
             }
             Phase::Snapshot(snapshot) => {
+                // This check notices a table's topic that is deleted during the snapshot.
                 settings.selection.check_topics(&self.context);
                 if let Some(records) = snapshot.next().await? {
                     self.context.progress(Some(snapshot.progress()));
@@ -196,6 +205,8 @@ impl CaptureTask {
                 let Phase::Snapshot(snapshot) = std::mem::take(&mut self.phase) else {
                     unreachable!("matched above")
                 };
+
+                // Only a preview has no slot.
                 self.phase = match snapshot.finish().await? {
                     (session, Some(slot), _) if settings.snapshot == SnapshotMode::InitialOnly => {
                         slot.drop(&session).await?;

@@ -70,6 +70,9 @@ impl Slot {
     ) -> Result<Self> {
         let mut log = ReplicationConnection::open(settings).await?;
         let identity = WalIdentity::read(&mut log).await?;
+
+        // A mismatch says why the offset is not a position in this server's log. `tolerates_gap` lets the task go on
+        // although changes were lost.
         let mismatch = match resume {
             Some(offset) => identity.mismatch(offset, &mut log).await?,
             None => None,
@@ -110,6 +113,8 @@ impl Slot {
             None => 0,
         };
 
+        // `LEADS_SLOT` marks an offset that was stored before it was confirmed. A slot beyond such an offset was
+        // recreated, or consumed elsewhere.
         let is_ahead =
             resume.is_some_and(|offset| offset.contains_key(LEADS_SLOT)) && position < Some(confirmed);
         if is_ahead && !settings.tolerates_gap {
@@ -204,6 +209,7 @@ pub(super) struct Stream {
 }
 
 impl Stream {
+    /// Starts streaming at the slot's position. `partition` is the source partition of the records.
     pub(super) async fn start(session: Session, slot: Slot, partition: OffsetMap) -> Result<Self> {
         let settings = slot.settings.clone();
         settings.selection.begin_streaming(&session.context);
@@ -250,6 +256,8 @@ impl Stream {
 
     /// Returns the next changes, or none after the poll interval.
     pub(super) async fn next(&mut self) -> Result<Vec<SourceRecord>> {
+        // A repair sends all rows of a table again, to a topic that no longer matches it. `follow_worker` schedules a
+        // check after a user's request, and after a topic was deleted.
         self.repairs.follow_worker(&self.session);
         if self.is_between_transactions() && self.repairs.has_work(self.processed_lsn) {
             let was_running = self.repairs.is_running();
@@ -265,6 +273,7 @@ impl Stream {
             }
         }
 
+        // A signal requests a snapshot, for which the stream is paused.
         if let Some(signals) = self.signals.as_mut().filter(|_| self.requests.is_empty()) {
             self.requests.extend(signals.next().await?);
         }
@@ -275,6 +284,9 @@ impl Stream {
 
         if !self.in_transaction && self.publication_checked.elapsed() >= self.settings.status_interval {
             self.publication_checked = Instant::now();
+
+            // Either the settings or the publication choose the tables. If `check` has stored a new list of published
+            // tables, the poll must end here, between two transactions.
             if self.session.chooses_tables() {
                 Box::pin(self.session.follow_publication()).await?;
             } else if Box::pin(self.published.check(&self.session)).await? {
@@ -401,6 +413,8 @@ impl Stream {
             }
             Event::Change { lsn, data } => {
                 self.origin.lsn = lsn;
+
+                // `hold` keeps the newest record back, so that the last one of the transaction can get the offset.
                 for record in self.change(pgoutput::read(&data)?).await? {
                     self.hold(record, records);
                 }
@@ -424,6 +438,8 @@ impl Stream {
                 self.processed_lsn = self.processed_lsn.max(end);
                 self.add_heartbeat(records).await?;
             }
+
+            // A keepalive has the end of the WAL, which counts as processed only outside a transaction.
             Event::Idle { end } if !self.in_transaction => self.processed_lsn = self.processed_lsn.max(end),
             Event::Idle { .. } => {}
         }
@@ -454,6 +470,9 @@ impl Stream {
                 self.tables.insert(relation.id, table);
                 return Ok(Vec::new());
             }
+
+            // The operation `t` is a truncation. If its events are skipped, the next arm schedules a repair, or
+            // reports that copies of the table keep its rows.
             Change::Truncate { relations } if !self.settings.selection.skips("t") => {
                 let tables = relations.iter().filter_map(|relation| self.tables.get(relation)?.as_ref());
                 return tables
@@ -486,7 +505,8 @@ impl Stream {
         self.row_change(relation, operation, old, new).await
     }
 
-    /// Returns the records for an insert, an update or a delete in the table with the OID `relation`.
+    /// Returns the records for an insert, an update or a delete in the table with the OID `relation`. `operation` is
+    /// `c`, `u` or `d`, and `old` and `new` are the rows that the server has sent.
     async fn row_change<'a>(
         &mut self,
         relation: u32,
@@ -494,17 +514,22 @@ impl Stream {
         old: Option<Vec<Cell<'a>>>,
         new: Option<Vec<Cell<'a>>>,
     ) -> Result<Vec<ConnectRecord>> {
+        // The inner `None` marks a table that is not captured.
         let Some(Some(table)) = self.tables.get_mut(&relation) else { return Ok(Vec::new()) };
         if self.settings.selection.skips(operation)
             || self.settings.selection.leaves_out_changes(&table.layout)
         {
             return Ok(Vec::new());
         }
+
+        // At the first change after a Relation message, the worker prepares the topic, and the table watch learns the
+        // columns.
         if !std::mem::replace(&mut table.is_used, true) {
             table.layout.declare(&self.settings.selection, &self.session.context);
             Box::pin(self.repairs.note_columns(table, &self.session)).await?;
         }
 
+        // The catalog is newer than the log, so a column in which this change has a null becomes optional.
         table.allow_nulls(
             old.as_deref().unwrap_or_default(),
             new.as_deref().unwrap_or_default(),
@@ -523,6 +548,8 @@ impl Stream {
                 .collect(),
             None => new,
         });
+
+        // With `ottla.table.topics`, values that are still missing are read from the table.
         if self.settings.selection.has_table_topics
             && let Some(new) = new.as_mut().filter(|new| new.contains(&Cell::Unchanged))
         {
@@ -558,6 +585,8 @@ impl Stream {
             let name = (table.layout.namespace.clone(), table.layout.name.clone());
             self.settings.selection.watch.lock().diverge(&name, divergence);
         }
+
+        // The old row's key is unknown unless the replica identity covers it.
         if let Some(before) = before.as_mut().filter(|_| !table.identity_has_key) {
             before.key = None;
         }

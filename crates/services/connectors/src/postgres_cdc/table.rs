@@ -50,6 +50,8 @@ pub(super) enum Cell<'a> {
 }
 
 impl Table {
+    /// Builds the layout of a table's records. The replica identity counts as full until the caller sets it from a
+    /// Relation message.
     pub(super) fn new(
         schema: &str,
         name: &str,

@@ -125,7 +125,8 @@ fn series_name(name: &str) -> String {
     if name.chars().all(is_plain) { name.to_owned() } else { format!("{name:?}") }
 }
 
-/// Parses `name{label="value",…} value [timestamp]`, or `{"name","label"="value",…} …` with quoted names.
+/// Parses `name{label="value",…} value [timestamp]`, or `{"name","label"="value",…} …` with quoted names. Returns
+/// `None` for a malformed line. `is_open_metrics` tells the unit of the timestamp.
 fn parse(line: &str, is_open_metrics: bool) -> Option<Sample> {
     let (name, rest) = line.split_at(line.find(|letter| !is_plain(letter))?);
     let (mut name, mut labels, mut rest) = (name.to_owned(), Vec::new(), rest.trim_start());
@@ -256,6 +257,8 @@ impl SourceTask for ScrapeTask {
         Ok(())
     }
 
+    /// Returns the samples of the next scrape that ends within half a second, and schedules that endpoint's next
+    /// scrape.
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
         let Ok(scraped) = tokio::time::timeout(Duration::from_millis(500), self.scrapes.join_next()).await
         else {
@@ -274,6 +277,8 @@ impl SourceTask for ScrapeTask {
         }
         *last_error = samples.as_ref().err().cloned();
 
+        // As in Prometheus, the sample `up` is 1 if the scrape has succeeded, and otherwise 0. A failed scrape has
+        // only this sample.
         let up = Sample {
             name: "up".to_owned(),
             labels: Vec::new(),

@@ -60,7 +60,9 @@ struct Message<'a> {
     text: &'a str,
 }
 
-/// Converts a message to a record. `now` is the time of receipt, and `zone` applies to RFC 3164 timestamps.
+/// Converts a message to a record. `now` is the time of receipt, and `zone` applies to RFC 3164 timestamps. With
+/// `has_only_cef_severity`, only an event in the Common Event Format (CEF) has a severity. Otherwise other messages
+/// have their level there.
 pub(super) fn record(
     topic: &Arc<str>,
     raw: &str,
@@ -69,6 +71,7 @@ pub(super) fn record(
     zone: Zone,
     has_only_cef_severity: bool,
 ) -> Result<ConnectRecord> {
+    // There are 24 facilities of 8 levels each, so a priority is below 192.
     let priority = raw.strip_prefix('<').and_then(|rest| rest.split_once('>'));
     let priority = priority.and_then(|(digits, rest)| {
         Some((i32::from(digits.parse::<u8>().ok().filter(|priority| *priority < 192)?), rest))
@@ -189,6 +192,7 @@ fn rfc3164(text: &str, now: i64, zone: Zone) -> Message<'_> {
         ..Message::default()
     };
 
+    // A host follows only a timestamp, and a word that ends in a colon is already the app.
     if let Some((host, rest)) =
         message.text.split_once(' ').filter(|(host, _)| dated.is_some() && !host.ends_with(':'))
     {

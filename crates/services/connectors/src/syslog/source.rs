@@ -211,9 +211,12 @@ impl SourceTask for SyslogTask {
         Ok(())
     }
 
+    /// Returns the queued messages as records, or none after half a second.
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
         let queue = self.queue.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
         let mut messages = Vec::new();
+
+        // `recv_many` returns 0 only if the queue is closed.
         if tokio::time::timeout(Duration::from_millis(500), queue.recv_many(&mut messages, self.batch)).await
             == Ok(0)
         {

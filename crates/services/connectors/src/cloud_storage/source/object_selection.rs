@@ -170,11 +170,13 @@ impl Routes {
 
     /// Returns this task's objects in the order of reading. With `warns`, it warns about objects that match no topic.
     pub(super) fn route(&self, mut objects: Vec<Listed>, warns: bool) -> Vec<Routed> {
+        // An empty object may only stand for a directory, so it is kept only if it is named like a backup's object.
+        // There are no patterns when a backup is restored.
         objects.retain(|object| {
             !object.may_be_directory || (self.patterns.is_empty() && self.parse(&object.name).is_some())
         });
 
-        // All tasks see the same listing, so only the first task reports its problems.
+        // All tasks see the same listing, so only the first task reports its problems. `share.0` is this task's index.
         let lacks_objects = objects.is_empty() && self.share.0 == 0;
         self.warnings.set_input_problem(
             InputProblem::Awaited,
@@ -224,7 +226,9 @@ impl Routes {
     }
 }
 
-/// Pairs each value object of one partition with its companion objects. `objects` is sorted by offset.
+/// Pairs each value object of one partition with its companion objects, which hold the keys, headers and metadata of
+/// its records. `objects` is sorted by offset. With `warnings`, it warns if keys or headers begin only after the first
+/// object.
 fn route_partition(objects: &[(BackupName<'_>, &Listed)], warnings: Option<&Warnings>) -> Vec<Routed> {
     const PARTS: [&str; 2] = ["keys", "headers"];
     let (companions, values): (Vec<_>, Vec<_>) =
@@ -232,6 +236,7 @@ fn route_partition(objects: &[(BackupName<'_>, &Listed)], warnings: Option<&Warn
     let by_stem: HashMap<_, _> =
         companions.iter().map(|(name, object)| ((name.stem, name.part()), *object)).collect();
 
+    // `stored_parts` has the parts that an object so far has had. A later object without such a part has lost it.
     let (mut routed, mut stored_parts) = (BTreeMap::new(), HashSet::new());
     for (index, (name, object)) in values.iter().enumerate() {
         let mut missing = None;

@@ -93,6 +93,9 @@ impl Downloaded<'_> {
             ends_last_value: self.is_backup,
             expects_value: self.is_backup,
         };
+
+        // `text(None, None)` reads text without a configured encoding. Outside a backup, the elements of a JSON array
+        // are separate values.
         Ok(match self.format {
             Format::Json => Values::Json(JsonValues::new(input.text(None, None)?, !self.is_backup)?),
             Format::Avro => Values::Avro(Box::new(AvroReader::new(input.bytes())?)),
@@ -215,7 +218,8 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Returns `None` if the object was deleted or replaced since it was listed.
+    /// Downloads an object and its companions, and checks that their records match. `separator` ends each value in the
+    /// formats of bytes and text. Returns `None` if one of the objects was deleted or replaced since it was listed.
     pub(super) async fn open(
         store: &Store,
         object: &Routed,
@@ -243,6 +247,8 @@ impl Reader {
             object.successor.filter(|next| is_separated && next.shares_directory).map(|next| next.distance);
         let listed_companions = [&object.keys, &object.headers, &object.metadata];
         let has_companion = listed_companions.iter().any(|companion| companion.is_some());
+
+        // Counting reads the whole object, so it is left out if neither check below needs the count.
         let count = if has_companion || limit.is_some() { main.count()? } else { 0 };
         if let Some(limit) = limit.filter(|limit| count > *limit) {
             return Err(Error::data(format!(

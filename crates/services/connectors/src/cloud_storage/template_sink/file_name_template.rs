@@ -82,7 +82,8 @@ fn is_ambiguous(pieces: &[Piece], connector: &Properties) -> bool {
 }
 
 impl Template {
-    /// `config` has the sink's own settings, and `connector` also the worker's, such as `topics`.
+    /// Parses the template, with `file.name.prefix` before it. `config` has the sink's own settings, and `connector`
+    /// also the worker's, such as `topics`.
     pub(super) fn of(config: &Config, connector: &Properties) -> Result<Self> {
         let given = config.optional("file.name.template").filter(|template| !template.is_empty());
         if given.is_some() && !config.string("aws.s3.prefix").is_empty() {

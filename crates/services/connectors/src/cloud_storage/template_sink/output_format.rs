@@ -157,6 +157,8 @@ impl Layout {
             "value" => record.value.clone(),
             "offset" => SchemaAndValue::new(Schema::int64(), *offset),
             "timestamp" => SchemaAndValue::new(Schema::int64(), record.timestamp),
+
+            // The remaining field is `headers`.
             _ => {
                 let text =
                     |value: &Value| if value.is_null() { Value::Null } else { value.to_string().into() };
@@ -168,6 +170,8 @@ impl Layout {
         };
 
         let mut parts: Vec<_> = self.fields.iter().map(part).collect();
+
+        // Without an envelope there is exactly one part, which is the row itself if it has fields.
         if !self.has_envelope && matches!(parts[0].value, Value::Struct(_) | Value::Map(_)) {
             return Ok(parts.remove(0));
         }

@@ -89,6 +89,9 @@ pub(crate) fn record(
 }
 
 /// Appends the records of a changed row. An update of the key becomes a delete and a create.
+///
+/// `operation` is Debezium's letter, such as `c` for create or `d` for delete, and `source` is the position in the
+/// log. With `tombstones`, a record without a value follows each delete that has a key.
 pub(crate) fn change(
     table: &Layout,
     (before, after): (Option<Row>, Option<Row>),

@@ -29,8 +29,8 @@ key(TABLE_TOPICS, Type::Boolean, "Whether the topic of a table with a primary ke
 /// Ends a warning about rows that copies of a table lack.
 pub(crate) const SNAPSHOT_ADVICE: &str = "To read them, run `ottla connector snapshot`";
 
-/// Makes the checks that the validator of a single setting cannot make. The error has the setting's name and the
-/// reason.
+/// Makes the checks that the validator of a single setting cannot make. `keys` defines the connector's settings. The
+/// error has the setting's name and the reason.
 pub(crate) fn check(
     properties: &Properties,
     keys: &[ConfigKey],
@@ -52,6 +52,9 @@ pub(crate) fn check(
 
     let emits_truncations = given("truncate.handling.mode").eq_ignore_ascii_case("include")
         || properties.get("skipped.operations").is_some_and(|list| !list.contains(['t', 'T']));
+
+    // The setting `ottla.table.topics` asks for topics that keep the last record of each key, so every event needs a
+    // key.
     if has_table_topics(properties) && emits_truncations {
         return Err((
             TABLE_TOPICS,
@@ -197,6 +200,8 @@ impl Selection {
         }
 
         let (field_names, schema_names) = Adjustment::of(config);
+
+        // Each pattern of `table.include.list` gets a flag below, which says whether the pattern has matched a table.
         let [entries, _] = Choice::patterns(config, "table");
         let topics = TopicNames {
             prefix: prefix(config).to_owned(),

@@ -84,6 +84,8 @@ impl Layout {
         selection: &Selection,
         source: &SchemaRef,
     ) -> Result<Self> {
+        // The signal table, whose rows request snapshots, shows all its columns. `chosen_key` has the columns that
+        // `message.key.columns` names instead of the primary key.
         let has_signals = selection.is_signal_table(namespace, name);
         let chosen_key =
             selection.key_of(namespace, name, &Vec::from_iter(fields.iter().map(|field| field.name)))?;
@@ -111,6 +113,8 @@ impl Layout {
                 value.push((index, mask));
             }
         }
+
+        // `Field::key` is a column's position in the primary key.
         if chosen_key.is_none() {
             key.sort_by_key(|index| fields[*index].key);
         }

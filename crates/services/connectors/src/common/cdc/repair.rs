@@ -68,6 +68,7 @@ impl<S: Rows> Repair<S> {
         let topic = selection.topic(&self.table.0, &self.table.1);
 
         // A state that continues returns early. `Sweeping` stays in place unless the arm sets another state.
+        // `has_all_rows` tells whether every row of the table was sent.
         let (outcome, has_all_rows) = match std::mem::replace(&mut self.state, State::Sweeping) {
             State::Probing => {
                 context.repair(RepairStep::Probe(topic.into()));
@@ -79,6 +80,7 @@ impl<S: Rows> Repair<S> {
                 return Ok(None);
             }
             State::Marking(snapshot) => {
+                // The mark tells the worker where the rows begin that the sweep keeps.
                 context.repair(RepairStep::Mark(topic.into()));
                 self.state = State::Sending(snapshot, 0);
                 return Ok(Some(Vec::new()));
@@ -89,6 +91,8 @@ impl<S: Rows> Repair<S> {
                     return Ok(Some(records));
                 }
                 Ok(None) => match snapshot.tally() {
+                    // `opened` is `None` if the snapshot has opened no table, and `Some(None)` if the table has no
+                    // primary key.
                     Tally { opened: None, .. } => (canceled("it is no longer captured"), false),
                     Tally { rejected: 1.., .. } => (canceled("some of its rows were rejected"), false),
                     Tally { opened: Some(None), .. } => (canceled(NO_KEY), true),

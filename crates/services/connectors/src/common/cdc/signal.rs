@@ -83,6 +83,8 @@ impl Request {
         request.inspect_err(|error| tracing::error!(signal = id, "the signal is skipped: {error}")).ok()
     }
 
+    /// Parses the columns `id` and `data` of a signal. The filter of an incremental snapshot is a condition, whereas
+    /// that of a blocking snapshot is a whole query.
     fn parse(id: &str, data: &str) -> Result<Self> {
         let data: Json = serde_json::from_str(data)
             .map_err(|error| Error::data(format!("its data is not JSON: {error}")))?;
@@ -106,6 +108,8 @@ impl Request {
         let conditions = list("additional-conditions")?
             .iter()
             .map(|entry| condition(pattern(&entry["data-collection"])?, &entry["filter"]));
+
+        // The older member `additional-condition` has one filter for all tables.
         let older = data.get("additional-condition").map(|filter| condition(whole(".*")?, filter));
         Ok(Self {
             id: id.to_owned(),

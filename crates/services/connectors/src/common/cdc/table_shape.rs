@@ -121,6 +121,7 @@ impl Shape {
 
     /// Returns the first change since the `earlier` shape that makes the topic's records wrong.
     pub(crate) fn divergence_from(&self, earlier: &Self) -> Option<Divergence> {
+        // `ids` has the OID of the table first, and then those of its partitions.
         if earlier.ids.iter().any(|id| !self.ids.contains(id)) {
             let is_same_table = self.ids.first() == earlier.ids.first();
             return Some(if is_same_table {
@@ -137,6 +138,8 @@ impl Shape {
             return Some(Divergence::of_rows("has a partition that was truncated or rewritten"));
         }
 
+        // Another `file` means that PostgreSQL has rewritten the table. Only then can a new length limit
+        // (`declared_kind`) or an ALTER of the column (`version`) have changed the values.
         let is_retyped = |own: &Column, former: &Column| {
             own.kind != former.kind || own.declared_kind != former.declared_kind && self.file != earlier.file
         };

@@ -309,12 +309,14 @@ impl TableWatch {
                 TopicState::Present(id) => Some(id),
                 TopicState::Missing => None,
                 _ => {
-                    // The worker is about to create the topic, and its first id must not be missed.
+                    // The state of the topic is not known yet. During a snapshot, the worker is about to create the
+                    // topic, and its first id must not be missed, so the next call checks again at once.
                     self.topics_checked_at.take_if(|_| self.is_in_snapshot);
                     continue;
                 }
             };
 
+            // A table that is gone has abandoned its topic, unless it has only left the PostgreSQL publication.
             if table.is_absent && id.is_some() && !self.unpublished.contains(name) {
                 self.abandoned.push((name.clone(), topic));
             }
@@ -335,6 +337,8 @@ impl TableWatch {
             self.unsaved.insert(name.clone());
         }
 
+        // `report` updates the finding that `ottla status` shows. `undeclared` has the tables whose topics have to be
+        // prepared again.
         self.report();
         !self.undeclared.is_empty()
     }
@@ -369,6 +373,8 @@ impl TableWatch {
                         || table.is_absent.then(|| Divergence::of_gap("was not captured for a while"));
                     absence().or_else(|| shape.divergence_from(&table.shape))
                 }
+
+                // The log has already shown a divergence of this table, which was created after the last check.
                 None if let Some(early) = early_divergences.remove(&name) => {
                     Some(Divergence { may_lack_rows: self.mode == Resnapshot::Auto, ..early })
                 }
@@ -381,6 +387,8 @@ impl TableWatch {
 
             let new = || Table { name: name.clone(), key: shape.key(), ..Table::default() };
             let table = self.tables.entry(name.clone()).or_insert_with(new);
+
+            // `reshape` stores the new shape in any case, and may find a divergence of its own.
             if let Some(divergence) = divergence.or(table.reshape(shape)) {
                 self.diverge(&name, divergence);
             }
@@ -388,6 +396,8 @@ impl TableWatch {
             changed.push(name);
         }
 
+        // The baseline says that a check has run, so that later tables count as new. The state of any table implies
+        // it, so it is stored on its own only if there is no table.
         self.is_baseline_unsaved |=
             !self.has_baseline && self.tables.is_empty() && self.mode == Resnapshot::Auto;
         self.has_baseline = true;
@@ -546,6 +556,7 @@ impl TableWatch {
                 .warn(&subject, "copies keep any row that the table has lost");
         };
         match outcome {
+            // Without a sweep, the divergence ends only if all rows were sent, and no sweep is needed or possible.
             SweepOutcome::Canceled(reason) => {
                 table
                     .divergence
@@ -556,6 +567,8 @@ impl TableWatch {
                     warn(&format!("it has deleted no row, because {reason}"));
                 }
             }
+
+            // A partial sweep could not find the keys whose records have expired.
             SweepOutcome::Partial(_) if needs_sweep == Some(true) && !are_copies_emptied => {
                 table.obstacle = Some(EXPIRED.to_owned());
             }
@@ -563,6 +576,8 @@ impl TableWatch {
                 table.divergence = None;
                 warn(&format!("it could not delete older rows, because {EXPIRED}"));
             }
+
+            // The sweep was complete, or it was partial and none was needed.
             _ => {
                 tracing::info!(?outcome, "the topic of {} is repaired", path(name));
                 table.divergence = None;

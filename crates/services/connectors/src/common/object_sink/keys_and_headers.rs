@@ -91,6 +91,7 @@ impl Companions {
         }
     }
 
+    /// Adds those of a record's key, headers and metadata that `formats` stores. `key` is already encoded.
     pub(super) fn add(&mut self, formats: &Formats, key: Option<Entry>, record: &SinkRecord) {
         let key = match key {
             Some(Entry::Avro(bytes, encoder)) => {
@@ -156,6 +157,8 @@ impl Companions {
         let fields = serde_json::json!([{"name": "key", "type": "string"}, {"name": "value", "type": ["null", if has_bytes { "bytes" } else { "string" }]}]);
         let schema = serde_json::json!({"type": "array", "items": {"type": "record", "name": "Header", "fields": fields}});
 
+        // An Avro array is a count, that many items, and a final count of 0. Each value begins with its branch of the
+        // union: 0 for null, and otherwise 1.
         let encode = |headers: &Headers| {
             let mut record = Vec::new();
             if !headers.is_empty() {

@@ -42,6 +42,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
+    /// Reads the settings that name objects. Of a class name, only the part after the last dot counts.
     pub(super) fn of(config: &Config) -> Result<Self> {
         let zone: Zone =
             config.string("timezone").parse().map_err(|error| Error::config(format!("timezone: {error}")))?;
@@ -89,7 +90,8 @@ impl Layout {
         })
     }
 
-    /// The folder of a record, and its time in milliseconds.
+    /// Returns the folder of a record, and its time in milliseconds. `release` is the release that created the
+    /// connector: since 1.1, Debezium's dates and timestamps are not taken for plain numbers.
     pub(super) fn folder(&self, record: &SinkRecord, release: Release) -> Result<(String, i64)> {
         let value = &record.record.value.value;
         let record_time = record.record.timestamp;
@@ -113,6 +115,7 @@ impl Layout {
         let folder = match &self.folders {
             Folders::Partition => format!("partition={}", record.origin.partition),
             Folders::Time(format, zone) => {
+                // The local time is rounded down to a multiple of `partition.duration.ms`.
                 let local = sql_datetime::local_ms(time, *zone);
                 format
                     .format(local.saturating_sub(local.rem_euclid(self.duration)))

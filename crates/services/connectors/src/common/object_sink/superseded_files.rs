@@ -57,6 +57,7 @@ impl SupersededFiles {
             self.0.clear();
         }
 
+        // `self.0` caches the files of earlier tasks for each name prefix, so a directory is listed only once.
         if !self.0.contains_key(names.prefix) {
             let listed = store.siblings(names.prefix).await?;
             let files: Vec<_> = listed
@@ -65,6 +66,7 @@ impl SupersededFiles {
                 .filter(|(first, _)| first >= offsets.start())
                 .collect();
             if let Some(origin) = origin {
+                // `claim` writes the `.origin` file, and fails if the first of these files may be from another topic.
                 let replaced = files.iter().min().map(|(_, name)| name.as_str());
                 claim(destination, names, &listed, replaced, &origin.topic).await?;
             }

@@ -38,6 +38,8 @@ impl SupersededObjects {
             self.0.clear();
         }
 
+        // `self.0` has the state of each name prefix. `earlier` has the existing objects that begin after this task's
+        // first object, and `rewritten` has the offsets that this task has stored.
         let is_listed = self.0.contains_key(names.prefix);
         let Directory { earlier, rewritten } = self.0.entry(names.prefix.to_owned()).or_default();
         if !is_listed {
@@ -55,6 +57,7 @@ impl SupersededObjects {
         // Only an object that begins within the stored offsets can be superseded. The others stay in `earlier`.
         let later = earlier.split_off(&(origin.last_offset + 1, String::new()));
         for (first, name) in std::mem::replace(earlier, later) {
+            // An object with this first offset has the name of the one that was just stored.
             if first == offsets[0] {
                 continue;
             }
@@ -64,6 +67,8 @@ impl SupersededObjects {
 
             let from_first = &rewritten[rewritten.partition_point(|offset| *offset < first)..];
             let within = &from_first[..from_first.partition_point(|offset| *offset <= candidate.last_offset)];
+
+            // An object that reaches beyond the stored offsets is looked at again after the next upload.
             if candidate.last_offset > origin.last_offset {
                 earlier.insert((first, name));
             } else if candidate.has_exactly(within) {

@@ -83,6 +83,7 @@ impl Columns {
         Field::new(name, self.data_type(schema), schema.optional)
     }
 
+    /// Returns the Arrow type of a column with this schema.
     fn data_type(self, schema: &Schema) -> DataType {
         match self.column_type(schema) {
             ColumnType::Boolean => DataType::Boolean,
@@ -116,6 +117,9 @@ impl Columns {
                 Kind::Array(element) => DataType::List(Arc::new(self.field("element", element))),
                 Kind::Map(key, value) => {
                     let entry = vec![self.field("key", key).with_nullable(false), self.field("value", value)];
+
+                    // The first `false` says that an entry is not nullable, and the second that the keys are not
+                    // sorted.
                     DataType::Map(Arc::new(Field::new_struct("key_value", entry, false)), false)
                 }
                 _ => DataType::Struct(self.fields(schema)),
@@ -212,6 +216,8 @@ fn scalar(value: &Value, column: ColumnType) -> Option<Value> {
             value.as_i64().filter(|number| number.unsigned_abs() <= EXACT_IN_DOUBLE_MAX)? as f64,
         ),
         (ColumnType::Date, Value::String(text)) => Value::Date(sql_datetime::read_date(text)?),
+
+        // `i32::MIN` stands for `-infinity`, which DuckDB reads from `-i32::MAX`.
         (ColumnType::Date, _) => Value::Date(i32::try_from(value.as_i64()?).ok()?.max(-i32::MAX)),
         (ColumnType::Time(Unit::Millis), Value::Time(millis)) => Value::Int32(*millis),
         (ColumnType::Time(unit), _) => {

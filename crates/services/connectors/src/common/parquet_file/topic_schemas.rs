@@ -77,6 +77,8 @@ impl TopicSchemas {
         rows: &[SchemaAndValue],
     ) -> Result<SchemaRef> {
         let file_schema = SchemaRef::new(common_schema(rows.iter().map(|row| &row.value)));
+
+        // `release` is the release that created the connector. A connector of 1.0 shares no schemas between its tasks.
         if self.release < Release::V1_1 {
             return self.following_last_file(topic, &file_schema);
         }
@@ -102,6 +104,8 @@ impl TopicSchemas {
         if known.schema.as_ref() == Some(&merged) {
             return Ok(merged);
         }
+
+        // `publish` returns false if this version exists already.
         if self.publish(store, topic, known.next_version, &merged).await? {
             self.topics.insert(
                 topic.clone(),

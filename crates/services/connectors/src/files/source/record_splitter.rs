@@ -42,6 +42,9 @@ impl RecordSplitter {
             (true, true) => Some(u16::from_be_bytes([*bytes.get(at)?, *bytes.get(at + 1)?])),
             (true, false) => Some(u16::from_le_bytes([*bytes.get(at)?, *bytes.get(at + 1)?])),
         };
+
+        // `open` tells whether `at` is inside quotes, and `may_open` whether a quote at this place would open them.
+        // 0x22 is the quote, 0x0a the line feed and 0x0d the carriage return.
         let mut at = 0;
         let mut open = false;
         let mut may_open = self.quoted;

@@ -31,7 +31,8 @@ pub(super) struct StartedFiles {
     pub(super) continued: Vec<OffsetMap>,
 }
 
-/// Starts the files with a matching name, and the rotated ones that have unread records. `entries` are sorted by modification time.
+/// Starts the files with a matching name, and the rotated ones that have unread records. `entries` are sorted by
+/// modification time. Each has a file's path (`.0`), its metadata (`.1`), and whether its name matches (`.2`).
 pub(super) fn begin_all(
     configured_path: &str,
     entries: &[Entry],
@@ -84,6 +85,8 @@ pub(super) fn begin_all(
     let mut started = Vec::new();
     for ((tail, entry), is_wanted) in tails.into_iter().zip(entries).zip(is_wanted) {
         let Some(tail) = tail else { continue };
+
+        // `continued` has the source partitions whose stored offsets still fit a file. The caller warns of the others.
         if tail.continues && (is_wanted || tail.consumed() > 0) {
             continued.push(OffsetMap::clone(&tail.partition));
         }

@@ -82,6 +82,8 @@ impl Columns {
             .or(declared)
             .map_or_else(|| spreadsheets::unambiguous_separator(&first.join("\n")), Ok);
         let separator = separator.map_err(|error| Error::data(format!("{error}; set csv.separator")))?;
+
+        // The setting `csv.header` names the columns, so no row is a header.
         if !format.header.is_empty() {
             return Ok(Some((Self::new(separator, format.header.clone()), skipped)));
         }
@@ -105,6 +107,7 @@ impl Columns {
             return Ok(None);
         }
 
+        // The rows above the header are skipped only if they are certainly titles.
         let numbered: Vec<_> = rows.iter().cloned().enumerate().filter(|(_, row)| filled(row) > 0).collect();
         if !spreadsheets::has_evident_titles(
             &numbered,

@@ -205,11 +205,14 @@ impl Tail {
         let length = position.min(WINDOW as u64) as usize;
         let (begin, window) = (self.read_at(0, BEGIN_SIZE)?, self.read_at(position - length as u64, length)?);
 
+        // At position 0 there is no content to compare, so only the creation time tells this file from a later one
+        // with the same inode.
         if position == 0 {
             self.continues = integer(CREATED) == self.created_us;
             return Ok(());
         }
 
+        // If the file is too short, or differs at its start or before the position, it is read from its beginning.
         if window.len() < length
             || !hex::encode(&begin).starts_with(text(BEGIN))
             || integer(CRC).is_some_and(|crc| crc != checksum(&window))
@@ -310,6 +313,8 @@ impl Tail {
             if needs_columns && self.find_columns()? {
                 continue;
             }
+
+            // `cut(0)` gives the length of the next buffered record, without and with its terminator.
             let Some((length, with_end)) = self.cut(0).filter(|_| !needs_columns) else {
                 if self.ended {
                     return Ok(None);
@@ -333,6 +338,8 @@ impl Tail {
             self.record += 1;
             match self.parse(bytes) {
                 Ok(Some(value)) => return Ok(Some((value, None))),
+
+                // The record holds no row.
                 Ok(None) => {}
                 Err(error) => {
                     let error = error.within(format!("record {} of {}", self.record, self.path.display()));
@@ -441,6 +448,8 @@ impl Tail {
         self.buffer.extend_from_slice(new);
         self.changed = Instant::now();
         self.is_growing = self.was_drained;
+
+        // A byte order mark at the start of the file is skipped.
         if self.consumed() == 0 {
             self.taken = mark(&self.buffer).map_or(0, |(_, length)| length);
         }

@@ -137,6 +137,7 @@ pub(super) struct Settings {
 impl Settings {
     /// Reads the settings. The message of an error begins with the name of the faulty setting.
     pub(super) fn of(kind: Kind, config: &Config) -> Result<Self> {
+        // This call only checks the settings of the directories.
         Directory::of(config)?;
 
         let has_schemas = matches!(kind, Kind::Csv | Kind::Json);

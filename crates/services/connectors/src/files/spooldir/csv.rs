@@ -68,9 +68,14 @@ impl Csv {
         Ok(None)
     }
 
+    /// Reads the cells of the next row. A cell is `None` if it is empty and `csv.null.field.indicator` makes such a
+    /// cell null.
     fn row(&mut self) -> Result<Cells> {
         let mut cells = Vec::new();
         let mut cell = Vec::new();
+
+        // `is_open` tells whether the reader is inside quotes, and `was_quoted` whether the current cell began with
+        // one.
         let mut is_open = false;
         let mut was_quoted = false;
 
@@ -102,6 +107,7 @@ impl Csv {
                 is_open = true;
                 was_quoted = true;
             } else if !is_open && (byte == self.separator || byte == b'\n') {
+                // `nulls` tells whether an empty cell is null: without quotes at index 0, and with quotes at index 1.
                 let is_null = cell.is_empty() && self.nulls[usize::from(was_quoted)];
                 cells.push((!is_null).then(|| String::from_utf8_lossy(&cell).into_owned()));
                 if byte == b'\n' {

@@ -100,6 +100,7 @@ fn failed(what: &str, path: &Path) -> impl Fn(io::Error) -> Error {
 }
 
 impl Directory {
+    /// Reads the settings of the input directory, and of what happens to a file after it was read.
     pub(super) fn of(config: &Config) -> Result<Self> {
         let path = |name: &str| std::path::absolute(config.string(name)).unwrap_or_default();
         let (input, policy) = (path("input.path"), config.string("cleanup.policy").to_ascii_uppercase());
@@ -164,8 +165,12 @@ impl Directory {
                 if !self.takes(&entry.file_name().to_string_lossy(), &name) {
                     continue;
                 }
+
+                // A file without metadata, such as one that was just removed, is left to the next scan.
                 let Ok(metadata) = fs::metadata(&path) else { continue };
 
+                // A file's version is its size and modification time. `before` is its entry from the last scan, if the
+                // version is still the same.
                 let age = metadata.modified().ok().and_then(|time| time.elapsed().ok()).unwrap_or_default();
                 let before = self.seen.get(&name).filter(|(known, _)| *known == version(&metadata));
                 let is_ready = metadata.is_file() && before.is_some() && age >= self.minimum_age;

@@ -90,6 +90,7 @@ fn cells(line: &str, separator: char) -> Vec<String> {
     cells
 }
 
+/// Parses a line of the log. `count` is the number of fields that the last `#Fields` directive names.
 fn entry(line: &str, Fields { schema, count, has_commas }: &Fields) -> Result<SchemaAndValue> {
     let separator = if *has_commas {
         ','
@@ -110,6 +111,7 @@ fn entry(line: &str, Fields { schema, count, has_commas }: &Fields) -> Result<Sc
     });
     let mut values = values.collect::<Result<Vec<_>>>()?;
 
+    // The schema has one more field, `datetime`, if the log has both `date` and `time`.
     if schema.fields().len() > *count {
         let value = |name| schema.fields().index_of(name).map(|index| &values[index]);
         values.push(match (value("date"), value("time")) {

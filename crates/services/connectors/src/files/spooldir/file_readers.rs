@@ -91,6 +91,7 @@ fn workbook_rows(input: Input, config: &Config) -> Result<VecDeque<Item>> {
 }
 
 impl Items {
+    /// Opens a file with the reader for its kind, and finds the columns of a table.
     pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self> {
         let (input, config) = (Input::open(path)?, &settings.config);
         let in_memory = |contents: Vec<Content>| {
@@ -100,6 +101,7 @@ impl Items {
         let text = |input: Input| input.text(settings.encoding, Some(setting));
         let is_workbook = settings.kind == Kind::Csv && spreadsheets::workbook::is_workbook(&input.start);
 
+        // `ready` has the items that are read in advance, and `unit` is what messages call an item.
         let (ready, source, unit) = match settings.kind {
             Kind::Binary => {
                 (in_memory(vec![Content::Bytes(input.whole()?.into())]), Source::Memory, "record")
@@ -122,7 +124,8 @@ impl Items {
             items.find_columns(settings)?;
         }
         if is_workbook {
-            // A sheet does not store the empty cells at the end of a row.
+            // A sheet does not store the empty cells at the end of a row. They are added like empty cells without
+            // quotes, for which `nulls(config)[0]` tells whether they are null.
             let empty = (!csv::nulls(config)[0]).then(String::new);
             for item in &mut items.ready {
                 if let Content::Cells(cells) = &mut item.content {
@@ -152,6 +155,7 @@ impl Items {
             }
         };
         if !settings.config.boolean("csv.first.row.as.header") {
+            // The rows of a workbook, which are all in memory, lack their last empty cells, so the widest one counts.
             let rows_to_measure = if matches!(self.source, Source::Memory) { usize::MAX } else { 1 };
             let width =
                 self.ready.iter().take(rows_to_measure).map(|item| texts(item).len()).max().unwrap_or(0);
@@ -169,11 +173,16 @@ impl Items {
             .filter(|item| !item.is_empty_row())
             .map(|item| (item.number, spreadsheets::without_empty_end(texts(item))))
             .collect();
+
+        // `csv.skip.lines` has already skipped the lines above the header. Without that setting, the header is
+        // detected.
         let index = if settings.config.originals().contains_key("csv.skip.lines") {
             0
         } else {
             spreadsheets::header(&sample)
         };
+
+        // A file without rows has no columns.
         let Some((number, names)) = sample.get(index) else { return Ok(()) };
 
         if !spreadsheets::has_evident_titles(&sample, index) {

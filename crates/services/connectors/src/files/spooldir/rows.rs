@@ -77,6 +77,8 @@ impl Rows {
             .map(|(index, name)| (name.to_lowercase(), index))
             .collect();
 
+        // `part` returns the schema of the key or the value (`.0`), and the column of each of its fields (`.1`).
+        // Without a `given` schema it generates one with the fields `names`, named by `setting`.
         let part = |given: &Option<SchemaRef>, names: &mut dyn Iterator<Item = &String>, setting: &str| {
             let generated = || {
                 Schema::structure(names.map(|name| (name.as_str(), Schema::string().optional())))
@@ -109,6 +111,7 @@ impl Rows {
         Ok(())
     }
 
+    /// Converts an item to a record. Rows and JSON objects become structs.
     pub(super) fn record(&self, item: &Item, settings: &Settings) -> Result<ConnectRecord> {
         let plain = |value: Value| {
             Ok(ConnectRecord::new(settings.topic.clone(), SchemaAndValue::new(self.plain.clone(), value)))
@@ -122,12 +125,15 @@ impl Rows {
                 let mut cells = vec![None; self.columns.len()];
                 for (name, value) in members(json).map_err(Error::data)? {
                     if let Some(index) = self.columns.get_index_of(&*name) {
+                        // A JSON string or null is decoded. Any other value keeps its JSON text.
                         cells[index] = serde_json::from_str(value.get())
                             .unwrap_or_else(|_| Some(value.get().to_owned()));
                     }
                 }
                 self.structs(&cells, settings)
             }
+
+            // A row needs a cell for each column, and any further cells must be blank.
             Content::Cells(cells) => match cells.get(self.columns.len()..) {
                 Some(extra) if extra.iter().flatten().all(|cell| cell.trim().is_empty()) => {
                     self.structs(cells, settings)
@@ -141,6 +147,8 @@ impl Rows {
         }
     }
 
+    /// Builds a record's key and value from `cells`, which has a cell for each column. A blank cell counts as missing,
+    /// unless its field is a string.
     fn structs(&self, cells: &[Option<String>], settings: &Settings) -> Result<ConnectRecord> {
         let [key, value] = self.parts.as_ref().ok_or_else(|| Error::data("the file has no fields"))?;
         let build = |(schema, columns): &(SchemaRef, Vec<Option<usize>>)| {
@@ -179,7 +187,8 @@ impl Rows {
     }
 }
 
-/// Parses a cell as a value of this schema. `formats` and `zone` apply to dates and times.
+/// Parses a cell as a value of this schema. `formats` and `zone` apply to dates and times. Each format comes with
+/// whether it has a zone of its own, in which case `zone` is not used.
 pub(super) fn parse(
     text: &str,
     schema: &Schema,
@@ -187,6 +196,8 @@ pub(super) fn parse(
     zone: Zone,
 ) -> Result<Value> {
     let trimmed = text.trim();
+
+    // `formatted` returns milliseconds, whereas `to_epoch`, `read_timestamp` and `read_time` count microseconds.
     let formatted = |zone: Zone| {
         let read = |(format, has_zone): &(DateFormat, bool)| {
             format.read_whole(trimmed).map(|time| {

@@ -69,7 +69,8 @@ impl Replacer<'_> {
     }
 
     /// Returns whether a column of the type `kind` must be replaced as a whole, as a list or a map of numbers may be.
-    /// A struct never is: this function replaces the struct's own fields instead.
+    /// A struct never is: this function replaces the struct's own fields instead. `schema` and `value` are those of
+    /// the record's field, and `path` is the column's dotted name.
     fn needs_new_column(
         &mut self,
         kind: &mut Json,
@@ -87,6 +88,9 @@ impl Replacer<'_> {
             return match schema {
                 // Times and timestamps are integers only in memory, and must not count as integer columns.
                 _ if name.starts_with("time") => false,
+
+                // `is_copy` means that the table copies a database's table. Only then is text too wide for a numeric
+                // column.
                 Some(schema) => is_too_narrow(column, ColumnType::of(schema), self.is_copy),
                 None => has_fraction(value) && matches!(column, ColumnType::Int32 | ColumnType::Int64),
             };
@@ -136,7 +140,8 @@ struct NewSchema {
 }
 
 impl Table {
-    /// Converts a record's value, after replacing the columns that its schema or its numbers do not fit.
+    /// Converts a record's value, after replacing the columns that its schema or its numbers do not fit. `later` are
+    /// the records after this one, which help to choose the types of new columns.
     pub(super) async fn row_in_new_columns(
         &mut self,
         record: &ConnectRecord,
@@ -144,6 +149,7 @@ impl Table {
         operation: Operation,
         catalog: &mut Catalog,
     ) -> Result<Value> {
+        // A schema is compared with the columns only if it differs from the last one that was compared.
         if let Value::Struct(row) = &record.value.value
             && self
                 .compared_schema
@@ -154,6 +160,7 @@ impl Table {
             self.compared_schema = Some(row.schema().clone());
         }
 
+        // A value that still does not fit, such as a fraction without a schema, may need a new column too.
         let row = match self.row(&record.value, later, catalog).await {
             Err(error) if error.kind() == ErrorKind::Data => {
                 Box::pin(self.replace_changed_columns(record, operation, catalog)).await?;
@@ -162,6 +169,7 @@ impl Table {
             row => row?,
         };
 
+        // For a captured table, a new schema may show that the source has dropped columns, which is reported.
         if self.is_cdc {
             self.watch_dropped_columns(record);
         }
@@ -237,6 +245,8 @@ impl Table {
             return Ok(None);
         }
 
+        // `extend` adds the new columns for the replaced fields. Without a schema, a new integer column becomes a
+        // double if the value has a floating-point number there.
         evolution.extend(&mut definition, data.schema.as_deref(), &data.value);
         if data.schema.is_none() {
             types::widen_new_integers(&mut definition, &data.value, last_id);

@@ -126,10 +126,14 @@ impl Table {
                 {"type": "assert-current-schema-id", "current-schema-id": metadata["current-schema-id"]},
                 {"type": "assert-last-assigned-field-id", "last-assigned-field-id": metadata["last-column-id"]},
             ]);
+
+            // The schema id -1 stands for the schema that this commit adds.
             let updates = json!([
                 {"action": "add-schema", "schema": definition, "last-column-id": last_id},
                 {"action": "set-current-schema", "schema-id": -1},
             ]);
+
+            // After a commit that succeeds, the next round finds nothing left to change, and returns.
             if !catalog.commit(&self.name, requirements, updates).await? {
                 back_off(attempt).await;
             }

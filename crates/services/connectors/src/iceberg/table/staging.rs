@@ -154,7 +154,11 @@ impl Table {
         rows.finish(&self.name, &self.layout, store)
     }
 
-    /// Stores the files of the waiting changes. Deletes apply only to earlier commits, so only the last change of each id is written.
+    /// Stores the files of the waiting changes. Deletes apply only to earlier commits, so only the last change of each
+    /// id is written.
+    ///
+    /// `delete_spec` is the partition spec of the equality deletes. Without it, `index` finds the partitions that may
+    /// have each id.
     async fn stage(
         &self,
         delete_spec: Option<PartitionSpec>,
@@ -169,6 +173,8 @@ impl Table {
             let ids: Vec<_>;
             (ids, changes) = last_by_id.into_iter().unzip();
 
+            // `replaced` is set if rows are deleted by position. Those deletes are stored anew for each attempt to
+            // commit.
             let deletes = match delete_spec {
                 _ if self.replaced.is_some() => Vec::new(),
                 Some(spec) => vec![(spec.clone(), partitioned(&columns.schema, &spec, &ids)?)],
@@ -190,6 +196,8 @@ impl Table {
             }
         }
 
+        // A change with `unchanged` columns has placeholders for large values, which `completed_rows` restores. The
+        // row of a delete is null. `arrays` are appended rows that are in Arrow batches already.
         let completed = self.completed_rows(&changes, store).await?;
         let complete = changes.iter().filter(|change| change.unchanged.is_empty()).map(|change| &change.row);
         let rows: Vec<_> = complete.filter(|row| !row.is_null()).chain(&completed).collect();

@@ -45,7 +45,10 @@ impl Compaction {
         Ok(Progress::Unfinished)
     }
 
-    /// Plans jobs and stores their files, until there is enough for one commit.
+    /// Plans jobs and stores their files, until there is enough for one commit. `target` has the table's name and
+    /// catalog, and `activity` tells how recently rows were written.
+    ///
+    /// After a failure that is not retriable, the partition is suspended: it gets no jobs for the time `SUSPENSION`.
     async fn rewrite(
         &mut self,
         target: &Target,
@@ -90,6 +93,8 @@ impl Compaction {
             match rewrite::run(job, &schema, &files).await {
                 Ok(rewritten) => rewrites.push(rewritten),
                 Err(error) if error.is_retriable() && rewrites.is_empty() => return Err(error),
+
+                // The rewrites that have succeeded are still committed.
                 Err(error) if error.is_retriable() => break,
                 Err(error) => {
                     target.warn("compaction", &error);

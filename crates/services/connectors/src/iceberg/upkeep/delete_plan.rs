@@ -41,6 +41,8 @@ impl DeletePlan {
         plan
     }
 
+    /// Chooses which of one partition's `files` of position deletes to rewrite. `kept` has, by path, the data files
+    /// that the job does not merge. A delete file's targets are the data files that it names.
     fn add_partition(&mut self, files: Vec<&File>, kept: &HashMap<&str, &Input>) {
         // A delete file that names a data file which the table will lack must be rewritten.
         let is_live =

@@ -56,7 +56,7 @@ pub(super) struct Expiry {
 
 impl Expiry {
     /// Takes the next step: expires snapshots, waits for that commit to settle, or deletes their files. `now` is when
-    /// `table` was loaded.
+    /// `table` was loaded, and `activity` tells how recently rows were written to it.
     pub(super) async fn run(
         &mut self,
         target: &mut Target,
@@ -70,6 +70,7 @@ impl Expiry {
             return Ok(Progress::Done);
         }
 
+        // Without the property, no files await deletion, so the next snapshots can expire.
         let Some(expired) = Expired::read(table)? else {
             self.watched = None;
             if updates(table, activity).await?.is_empty() {
@@ -78,6 +79,8 @@ impl Expiry {
             return commit(target, None, activity).await;
         };
 
+        // `watched` is the property's value with the time when it was first seen. Files are deleted only after
+        // `SETTLE_TIME`, because not every catalog keeps a commit that it shows.
         match &self.watched {
             Some((watched, since)) if *watched == expired => {
                 if now < *since + SETTLE_TIME {
@@ -202,6 +205,8 @@ async fn commit(target: &mut Target, finished: Option<Expired>, activity: Activi
 /// expired snapshot was deleted by an earlier attempt, but the files of retained snapshots must be readable.
 async fn unreachable_files(expired: &Expired, files: &Files<'_>) -> Result<Vec<String>> {
     let history = &files.table.history;
+
+    // The roots are the retained snapshots that have to be searched for files that the expired ones also had.
     let roots = retention::roots(&history.links, expired.sequence);
     let retained_lists = history.read(&roots, |snapshot| snapshot.manifest_list).await?;
     let mut retained_manifests = HashSet::new();

@@ -94,6 +94,8 @@ impl Inventory {
         &self.by_manifest[&listed.manifest_path]
     }
 
+    /// Reads the live files of one manifest. For each, it keeps the bounds of the id column, which is the first column
+    /// of an equality delete unless one was chosen before.
     async fn read(&mut self, listed: &ManifestFile, schema: &Schema, files: &Files<'_>) -> Result<Vec<File>> {
         let spec = spec_by_id(&files.table.metadata, listed.partition_spec_id, schema)?;
         let manifest = Manifest::parse_avro(&files.download(&listed.manifest_path).await?).map_err(failed)?;

@@ -213,6 +213,8 @@ impl Planner {
         jobs
     }
 
+    /// Plans the work on a group of files, whose deletes apply to no other file. `partition` is `None` if the group is
+    /// the whole table. Returns `None` if there is nothing to do.
     fn job(&self, partition: Option<Partition>, mut group: Vec<File>) -> Option<Job> {
         group.sort_by_key(|file| file.sequence);
         let mut inputs = Vec::new();
@@ -248,6 +250,9 @@ impl Planner {
         inputs.retain(|input| !merged.contains(&input.data.path));
 
         let deletes = DeletePlan::new(&group, &inputs);
+
+        // A scan searches an unmerged data file for the rows that equality deletes match, to delete them by position.
+        // The equality deletes are then obsolete.
         let mut obsolete = Vec::new();
         let mut scans = inputs;
         scans.retain(|input| equality.iter().any(|file| file.applies_to(&input.data)));

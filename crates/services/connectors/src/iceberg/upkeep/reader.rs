@@ -79,6 +79,8 @@ impl Reader {
         Self::start(file, schema, &[], Some(positions), files).await
     }
 
+    /// Opens a file for the columns of `schema`. The file must have the columns whose field ids are `needed`. With
+    /// `positions`, only the rows at these ascending positions are read.
     async fn start(
         file: &File,
         schema: &Schema,
@@ -115,6 +117,8 @@ impl Reader {
                 builder.parquet_schema().columns().iter().map(|column| column.self_type().get_basic_info());
             columns.any(|column| column.has_id() && column.id() == *id)
         };
+
+        // A data file may lack columns that were added later, but a delete file needs all of them.
         let is_partial = roots.len() < schema.as_struct().fields().len();
         if !needed.iter().all(has_column) || (is_partial && file.content != Content::Data) {
             return Err(Error::config(format!(

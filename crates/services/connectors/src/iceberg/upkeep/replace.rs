@@ -27,7 +27,8 @@ struct Changes<'a> {
     outdated: Vec<&'a ManifestFile>,
 }
 
-/// Stores the manifests, and returns the commit's updates. The inventory is that of the current snapshot.
+/// Stores the manifests, and returns the commit's updates. The inventory is that of the current snapshot. `attempts`
+/// collects the manifest lists of this commit's attempts.
 pub(super) async fn prepare(
     rewrites: &[&Replacement],
     inventory: &Inventory,
@@ -40,6 +41,7 @@ pub(super) async fn prepare(
         rewrites.iter().flat_map(|rewrite| &rewrite.removed).map(|file| &*file.path).collect();
     let mut snapshot = NewSnapshot::new(files.table, Vec::new());
 
+    // A manifest is outdated if it lists a removed file. The other manifests are kept as they are.
     let mut by_kind = IndexMap::<_, Changes<'_>>::new();
     for listed in &inventory.manifests {
         if inventory.files_of(listed).iter().any(|file| removed.contains(&*file.path)) {
@@ -84,6 +86,8 @@ pub(super) async fn prepare(
                     if removed.remove(entry.file_path()) {
                         let origin = Origin::of(entry, listed)?;
                         snapshot.changes.remove_file(&entry.data_file, schema.clone(), spec.clone());
+
+                        // Despite its name, `add_delete_file` adds an entry that marks the file as removed.
                         writer
                             .add_delete_file(
                                 entry.data_file.clone(),

@@ -20,12 +20,13 @@ pub(super) fn other_refs(metadata: &Json) -> impl Iterator<Item = (&String, &Jso
     metadata["refs"].as_object().into_iter().flatten().filter(|(name, _)| *name != "main")
 }
 
-/// Returns the snapshots that nothing retains, oldest first.
+/// Returns the snapshots that nothing retains, oldest first. A link is a snapshot's place in the table's history.
 pub(super) fn expired<'a>(metadata: &Json, links: &'a Links, now_ms: i64) -> Result<Vec<&'a Link>> {
     let count: i64 = property(metadata, COUNT, 1)?;
     let age_ms = property(metadata, AGE, AGE_DEFAULT_MS)?;
     let is_younger = |link: &Link, age_ms: i64| now_ms.saturating_sub(link.timestamp_ms) <= age_ms;
 
+    // Each pair is the id of a reference's newest snapshot, and the reference with its retention settings.
     let main = (metadata["current-snapshot-id"].as_i64(), &metadata["refs"]["main"]);
     let others = other_refs(metadata).map(|(_, reference)| (reference["snapshot-id"].as_i64(), reference));
     let mut retained = HashSet::new();

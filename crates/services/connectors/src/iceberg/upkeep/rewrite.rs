@@ -155,6 +155,9 @@ impl Rewriter<'_> {
             assert!(input.data.partition == *partition, "a merge stays within one partition");
             sequence = input.data.sequence.max(sequence);
             let mut reader = Reader::open_data(&input.data, self.schema, self.schema, self.files).await?;
+
+            // `deleted` begins with the rows of the position deletes, and `matches` adds those of the equality
+            // deletes.
             let mut deleted = deleted_rows(input);
             while let Some((first, batch)) = reader.next().await? {
                 for row in self.matches(&input.data, &batch, self.schema)? {

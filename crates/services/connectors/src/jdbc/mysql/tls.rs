@@ -45,6 +45,7 @@ pub(super) enum Encryption {
 }
 
 impl Encryption {
+    /// Chooses the encryption from `sslMode`, or else from the older parameters, and from the key stores in the URL.
     pub(super) fn of(address: &Address) -> Result<Self> {
         let parameter = |name: &str| address.parameters.get(name).map(String::as_str);
         let given = |(kafka, names): (&str, &[&str])| {
@@ -60,7 +61,8 @@ impl Encryption {
         let mode = parameter("sslmode").unwrap_or(
             match (parameter("usessl"), parameter("verifyservercertificate")) {
                 (Some("false"), _) => "disabled",
-                // Connector/J checks no host name here. That is safe only with a private CA.
+                // Connector/J checks no host name here. That is safe only with a private CA, so this arm needs the
+                // first name in `STORES`, which is `trustCertificateKeyStoreUrl`.
                 (_, Some("true")) if parameter(STORES[0].1[0]).is_some() => "verify_ca",
                 (Some("true"), Some("true")) => "verify_identity",
                 (Some("true"), _) => "required",
@@ -91,6 +93,8 @@ impl Encryption {
         Ok(Self::Relayed(Arc::new(tls)))
     }
 
+    /// Connects and logs in. Where TLS is optional, it connects again without TLS if the server has none or the
+    /// handshake fails.
     pub(super) async fn connect(
         self,
         options: OptsBuilder,
@@ -145,6 +149,9 @@ async fn forward(socket: &mut (impl AsyncWrite + Unpin), mut packet: Vec<u8>, sh
 }
 
 /// Relays the login over TLS, and leaves a task that copies bytes until either side closes.
+///
+/// The last argument of `forward` is added to a packet's sequence number, because the server counts the request for
+/// TLS and the driver does not.
 async fn log_in(mut driver: UnixStream, host: &str, port: u16, tls: Arc<ClientConfig>) -> io::Result<()> {
     let mut server = TcpStream::connect((host, port)).await?;
     server.set_nodelay(true)?;
@@ -155,6 +162,8 @@ async fn log_in(mut driver: UnixStream, host: &str, port: u16, tls: Arc<ClientCo
     // The relay asks for TLS in the driver's name, and then sends the driver's whole response encrypted.
     let start = response.get_mut(HEADER..HEADER + TLS_REQUEST).ok_or(io::ErrorKind::InvalidData)?;
     start[1] |= CLIENT_SSL.to_le_bytes()[1];
+
+    // The request's header has its length in three bytes, and the sequence number 1.
     server.write_all(&[&[TLS_REQUEST as u8, 0, 0, 1], &*start].concat()).await?;
     let name = host.to_owned().try_into().map_err(io::Error::other)?;
     let server = tokio_rustls::TlsConnector::from(tls).connect(name, server).await;

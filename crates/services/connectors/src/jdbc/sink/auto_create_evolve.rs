@@ -93,6 +93,7 @@ impl Structure {
                 .any(|existing| formatter.name(&existing.name) == column.name && existing.kind == column.kind)
         };
 
+        // A column is changed only with `auto.evolve`, or in a table that this task has created.
         let mut columns = database.columns(table).await?;
         let mut refusal = String::new();
         if is_unchanged(&columns) && (self.evolve || self.created.contains(table)) {
@@ -201,6 +202,7 @@ impl Structure {
             }
         }
 
+        // `too_narrow` names the BIGINT columns for which a schemaless record has another kind of number.
         if self.evolve || self.created.contains(table) {
             for column in too_narrow(layout, &columns, formatter) {
                 let statement = match formatter.dialect {
@@ -297,7 +299,8 @@ impl Structure {
         })
     }
 
-    /// Matches each column of a layout to one of the table's `columns`, and checks the key.
+    /// Matches each column of a layout to one of the table's `columns`, and checks the key. `name` is the table's SQL
+    /// name. A target is `None` if the table lacks the column.
     fn targets(
         &self,
         name: &str,
@@ -305,6 +308,8 @@ impl Structure {
         columns: &[TableColumn],
     ) -> Result<Vec<Option<Target>>> {
         let formatter = self.formatter();
+
+        // A key column can be missing only because its field is null, and so has no type to create it with.
         if let Some(key) =
             layout.columns[..layout.keys].iter().find(|key| find(columns, &key.name, formatter).is_none())
         {

@@ -83,6 +83,8 @@ impl Batches {
             }
 
             let (table, targets) = structure.prepare(&structure.table_of(&topic), &layout, database).await?;
+
+            // A column has a capacity only if a value that it cannot hold means that the source's type has changed.
             let follows_types = structure.follows_types_of(&layout);
             let capacity =
                 |target: &Option<Target>| Capacity::of(&target.as_ref().filter(|_| follows_types)?.kind);
@@ -112,9 +114,14 @@ impl Batches {
         };
 
         let keys = mapping.layout.keys;
+
+        // An update of nothing but the key changes nothing.
         if columns.mode == InsertMode::Update && !is_delete && row.len() == keys {
             return Ok(());
         }
+
+        // The rows of a statement have one shape: all or none are deletes, and they leave the same columns unchanged.
+        // One statement must not change a row twice.
         if self.shape.as_ref() != Some(&shape) || self.keys.contains(&row[..keys]) {
             self.statements.push(mapping.statement(&shape, columns.mode));
             self.shape = Some(shape);
@@ -151,6 +158,8 @@ fn check_unwrapped(value: &Value, warnings: &Warnings) -> Result<()> {
 }
 
 impl Mapping {
+    /// Converts a record to the values of a statement's row, which for a delete are only those of the key. Returns
+    /// `TooNarrow` instead if a column needs a wider type first.
     fn row(&self, record: &SinkRecord, is_delete: bool, settings: &Columns) -> Result<Mapped> {
         let values =
             self.layout.values(record, if is_delete { self.layout.keys } else { self.layout.columns.len() });
@@ -160,6 +169,7 @@ impl Mapping {
             settings.follows_source && self.layout.is_inferred() && record.has_schema_header();
 
         for (index, mut value) in values.into_iter().enumerate() {
+            // A field has no target if the table lacks its column and its value is null.
             let Some((target, digits)) = &self.targets[index] else { continue };
             // A null key is refused here, because SQLite would accept it and add another row for each update.
             if index < self.layout.keys
@@ -174,6 +184,8 @@ impl Mapping {
                 )));
             }
 
+            // Change capture sends a placeholder for a large value that an update has left unchanged. After a change
+            // of key, no row under the new key has that value.
             if index >= self.layout.keys
                 && settings.mode != InsertMode::Insert
                 && is_placeholder(&value, &settings.placeholder)

@@ -97,6 +97,8 @@ impl Capacity {
     pub(super) fn holds(self, value: &Value, dialect: Dialect) -> bool {
         match (self, value) {
             (_, Value::Null) => true,
+
+            // `bits` is `None` for an unsigned column, and `Decimal(None)` is a decimal without limits.
             (Self::Integer(_), Value::Boolean(_)) => dialect == Dialect::MySql,
             (Self::Integer(bits), _) if is_whole(value) => {
                 value.as_i64().is_some_and(|whole| fits_bits(whole, bits))
@@ -114,6 +116,8 @@ impl Capacity {
                     whole.to_plain_string().parse().map_or(bits.is_none(), |whole| fits_bits(whole, bits))
                 })
             }
+
+            // The special values are NaN and the infinities.
             (Self::Decimal(_) | Self::Float(_) | Self::Date | Self::Time, _) if is_special(value) => true,
             (Self::Decimal(None), _) => is_fractional_kind(value) || number(value).is_some(),
             (Self::Decimal(Some((precision, scale))), _) => {
@@ -131,6 +135,8 @@ impl Capacity {
             (Self::Boolean, _) => {
                 ["true", "false", "t", "f", "1", "0"].contains(&&*value.to_string().to_ascii_lowercase())
             }
+
+            // A date holds a timestamp only at midnight.
             (Self::Date, Value::Timestamp(ms)) => ms % 86_400_000 == 0,
             (Self::Date | Self::Time, Value::Date(_) | Value::Time(_) | Value::Timestamp(_)) => true,
             (Self::Date | Self::Time, Value::String(text)) => {
@@ -163,6 +169,8 @@ impl Capacity {
                     }
                     _ => MYSQL_SCALE_MAX,
                 };
+
+                // MySQL's decimals have at most 65 digits.
                 return format!("DECIMAL(65,{})", scale.clamp(0, MYSQL_SCALE_MAX));
             }
             (Self::Date, Some(ColumnType::Timestamp(_) | ColumnType::ZonedTimestamp(_))) if is_mysql => {

@@ -125,6 +125,8 @@ impl DebeziumSinkTask {
             return Ok(None);
         }
 
+        // A change event has the operation `c` (create), `r` (read by a snapshot), `u` (update) or `d` (delete). Any
+        // other struct is the row itself. `None` stands for a delete.
         let row = match (value, value.field("op").and_then(Value::as_str)) {
             (Value::Struct(_), Some(operation))
                 if value.field("source").and(value.field("before")).and(value.field("after")).is_some() =>

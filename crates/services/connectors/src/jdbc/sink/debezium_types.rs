@@ -98,6 +98,8 @@ impl SemanticType {
         }
 
         let sqlite = formatter.dialect == Dialect::Sqlite;
+
+        // Only PostgreSQL gets a timestamp's text with its offset.
         let is_instant = formatter.dialect == Dialect::PostgreSql;
         let timestamp = |micros: i64| match formatter.dialect {
             Dialect::Sqlite => Value::Timestamp(sql_datetime::to_ms(micros)),
@@ -107,6 +109,8 @@ impl SemanticType {
 
         let converted = match (self, &*value) {
             (Self::Duration, Value::Int64(micros)) => Value::String(sql_datetime::write_time(*micros)),
+
+            // Debezium stores bits with the least significant byte first.
             (Self::Bits(length), Value::Bytes(bytes)) if formatter.dialect == Dialect::PostgreSql => {
                 let digit =
                     |index: usize| char::from(b'0' + (bytes.get(index / 8).unwrap_or(&0) >> (index % 8) & 1));
@@ -120,6 +124,8 @@ impl SemanticType {
             (Self::Instant(unit), Value::Int64(count)) => timestamp(count.div_euclid(1000 / unit.nanos())),
             (Self::NanoTime, Value::Int64(nanos)) => {
                 *value = Value::Int64(nanos / 1000);
+
+                // The number in `Time` and `Timestamp` is the length of their unit in microseconds.
                 return Self::Time(1).apply(value, formatter);
             }
             (Self::Time(unit), value) if sqlite => {
@@ -135,6 +141,8 @@ impl SemanticType {
             (Self::Timestamp(unit), Value::Int64(count)) => {
                 sql_datetime::write_timestamp(count.saturating_mul(unit), Zone::default(), false).into()
             }
+
+            // The MySQL writer converts text that ends in `Z` itself, to the zone of its column.
             (Self::ZonedTimestamp, _)
                 if formatter.dialect == Dialect::MySql
                     && value.as_str().is_some_and(|text| text.ends_with('Z')) =>

@@ -298,6 +298,8 @@ impl Columns {
         record: &connect::ConnectRecord,
         values: &[(String, Option<SchemaRef>, FieldRef)],
     ) -> Result<Vec<Column>> {
+        // `chosen` takes the fields that `pk.fields` names, or all if it is empty. `of` is "key" or "value" for the
+        // message, and `pick` says which of the two a field is read from.
         let chosen = |fields: Vec<(String, Option<SchemaRef>, FieldRef)>,
                       of: &str,
                       pick: fn(FieldRef) -> ValueSource| {

@@ -47,8 +47,8 @@ pub(super) fn limit_loses_rows(mode: &str, suffix: &str) -> bool {
 }
 
 pub(super) struct Querier {
-    /// The query without the mode's WHERE and ORDER BY clauses.
     context: SourceTaskContext,
+    /// The query without the mode's WHERE and ORDER BY clauses.
     base: String,
     suffix: String,
     topic: Arc<str>,
@@ -85,6 +85,8 @@ struct OpenResultSet {
 }
 
 impl Querier {
+    /// Prepares the polling of a table or a query, from its stored offset if it has one. `formatter` writes names and
+    /// values as SQL.
     pub(super) async fn new(
         source: QuerySource,
         config: &Config,
@@ -138,6 +140,8 @@ impl Querier {
         if database.compares_in_utc(&base, &timestamp_columns).await? {
             formatter.zone = crate::common::sql_datetime::Zone::default();
         }
+
+        // The table's identity shows later whether the table was created again.
         let identity = stored.as_ref().and_then(|offset| Some(offset.get(TABLE_ID)?.as_str()?.to_owned()));
         let position = match stored.filter(|offset| !offset.is_empty()) {
             Some(stored) => Position::read(&stored),
@@ -211,6 +215,9 @@ impl Querier {
                 // Bulk mode has no position. The empty offset marks the end of a pass, where a transaction can commit.
                 self.context.advance(self.source_partition.clone(), OffsetMap::new());
             }
+
+            // If the query has returned nothing, new rows may have ids below the offset, as after `TRUNCATE … RESTART
+            // IDENTITY`. `check_ids` notices that.
             if open.done == 0 {
                 self.check_ids(database).await?;
             }
@@ -220,6 +227,8 @@ impl Querier {
         let next = open.held.as_ref().and_then(|row| row.timestamp);
         let mut records = Vec::with_capacity(rows.len());
         let mut rows = rows.into_iter().peekable();
+
+        // `skipped_to` is the offset after rejected rows that no record follows, which has to be stored on its own.
         let (mut position, mut skipped_to) = (self.position, None);
         while let Some(mut row) = rows.next() {
             let following = rows.peek().map_or(next, |row| row.timestamp);
@@ -254,6 +263,8 @@ impl Querier {
         }
         // Advance only now, when nothing can fail before the records are returned.
         self.position = position;
+
+        // `low_ids` tracks such rows below the offset, and starts over once the query returns rows.
         self.low_ids.reset(&self.query.warnings);
         open.done += records.len() as u64;
         if !ended {
@@ -424,6 +435,9 @@ async fn first_position(
 }
 
 /// Finds the incrementing column, and checks that the mode's columns cannot miss rows.
+///
+/// `id` is `None` if the mode has no incrementing column, and empty if the column is to be detected. It gets the
+/// column's exact name. `never_null` is `validate.non.null`.
 async fn check_columns(
     table: &TableId,
     id: &mut Option<String>,

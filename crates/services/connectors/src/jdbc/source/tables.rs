@@ -65,7 +65,7 @@ impl TableFilter {
         })
     }
 
-    /// Returns the tables that pass the filters.
+    /// Returns the tables that pass the filters. `all` has each table with its kind, such as `TABLE` or `VIEW`.
     ///
     /// # Errors
     /// When two of them would share a topic.

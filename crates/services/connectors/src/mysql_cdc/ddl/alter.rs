@@ -22,6 +22,9 @@ pub(super) fn alter(old: &TableDefinition, changes: &[Change]) -> Option<TableDe
     }
 
     let charset = default.or(conversion).unwrap_or(&old.charset).clone();
+
+    // `tracked` has each column with its index in the old table, if it had one. `declared` has the columns that the
+    // clauses define.
     let (mut tracked, declared) = columns(old, changes)?;
     for (_, column) in tracked.iter_mut().filter(|(_, column)| column.is_string()) {
         let new = column
@@ -34,6 +37,8 @@ pub(super) fn alter(old: &TableDefinition, changes: &[Change]) -> Option<TableDe
 
         // The server does not convert existing labels: it reads their bytes in the new character set.
         for label in column.labels.iter_mut().filter(|_| old_charset.as_ref() != Some(&new)) {
+            // In a character set without characters beyond the Basic Multilingual Plane, such characters of a new
+            // label become `?`.
             if is_declared
                 && !matches!(&*new, "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" | "binary")
             {
@@ -63,8 +68,11 @@ pub(super) fn alter(old: &TableDefinition, changes: &[Change]) -> Option<TableDe
     Some(TableDefinition { columns: columns.collect(), charset, unique_keys })
 }
 
-/// Returns the new columns, and the declarations that took effect. As in the server, clauses name the columns of
-/// the old table, and columns are added or moved after all others have been changed.
+/// Returns the new columns, and the declarations that took effect, or `None` if the clauses do not fit the old table.
+/// As in the server, clauses name the columns of the old table, and columns are added or moved after all others have
+/// been changed.
+///
+/// A column's origin is its index in the old table, or `None` for an added column.
 fn columns<'a>(old: &TableDefinition, changes: &'a [Change]) -> Option<(Vec<Tracked>, Vec<&'a NewColumn>)> {
     let find = |name: &str| old.columns.iter().position(|column| is_same(&column.name, name));
     let mut kept: Vec<_> = old.columns.iter().cloned().map(Some).collect();
@@ -112,7 +120,8 @@ fn columns<'a>(old: &TableDefinition, changes: &'a [Change]) -> Option<(Vec<Trac
     are_distinct.then(|| (columns, declared.into_iter().map(|(_, column)| column).collect()))
 }
 
-/// Returns the columns of the primary key, and the unique keys.
+/// Returns the columns of the primary key, and the unique keys, or `None` for an unknown column or a second primary
+/// key. `columns` are the new columns, each with its index in the old table.
 fn keys(
     old: &TableDefinition,
     changes: &[Change],
@@ -151,6 +160,8 @@ fn keys(
             _ => None,
         });
         let columns: Vec<_> = key.columns.iter().filter_map(successor).collect();
+
+        // A key goes with its last column. A key whose columns are unknown, and so empty, stays.
         if !columns.is_empty() || key.columns.is_empty() {
             unique.push(UniqueKey {
                 name: renamed.unwrap_or(&key.name).clone(),
@@ -177,6 +188,9 @@ fn keys(
                 if column.is_primary && primary.is_empty() && !old.has_primary_key() {
                     primary.clone_from(&columns);
                 }
+
+                // The key is marked as partial because it may not exist: a non-unique key of that name would have
+                // prevented it.
                 if column.is_unique && !old.unique_keys.iter().any(|key| is_same(&key.name, name)) {
                     add_key(&mut unique, UniqueKey { columns, is_partial: true, ..UniqueKey::default() });
                 }

@@ -60,7 +60,8 @@ pub(in crate::mysql_cdc) fn type_family(data_type: &str) -> Option<&'static str>
     TYPES.iter().find(|(spellings, ..)| is_spelling(spellings)).map(|(_, family, _)| *family)
 }
 
-/// Reads a column's name, type, attributes and position.
+/// Reads a column's name, type, attributes and position. Returns `None` if the definition is malformed. A family
+/// groups the types that have the same code and meaning in the binlog.
 pub(super) fn column(input: &mut Tokens<'_>, dialect: Dialect) -> Option<NewColumn> {
     let name = input.identifier()?;
     let (is_serial, is_real) = (input.starts_with("SERIAL"), input.starts_with("REAL"));
@@ -74,6 +75,8 @@ pub(super) fn column(input: &mut Tokens<'_>, dialect: Dialect) -> Option<NewColu
     } else if input.starts_with("(") {
         let lengths =
             input.parenthesized_list(|input| input.take(&[TokenKind::Word])?.parse::<u64>().ok())?;
+
+        // FLOAT with a precision of 25 to 53 bits is a DOUBLE.
         if family == "float" && matches!(lengths[..], [25..=53]) {
             family = "double";
         }
@@ -85,6 +88,7 @@ pub(super) fn column(input: &mut Tokens<'_>, dialect: Dialect) -> Option<NewColu
         (family, charset) = ("text", Some("utf8mb4"));
     }
 
+    // SERIAL stands for BIGINT UNSIGNED NOT NULL AUTO_INCREMENT UNIQUE.
     let definition = ColumnDefinition {
         name,
         family: Some(family.to_owned()),
@@ -102,6 +106,8 @@ pub(super) fn column(input: &mut Tokens<'_>, dialect: Dialect) -> Option<NewColu
         placement: None,
     };
     while attribute(input, &mut column)? {}
+
+    // Only integers keep the flag, and `point` merely ends like them.
     column.definition.is_unsigned &= family.ends_with("int") && family != "point";
 
     if input.accept("FIRST") {
@@ -114,12 +120,15 @@ pub(super) fn column(input: &mut Tokens<'_>, dialect: Dialect) -> Option<NewColu
 
 /// Reads one attribute of a column into `column`. Returns whether an attribute followed, or `None` if it is malformed.
 fn attribute(input: &mut Tokens<'_>, column: &mut NewColumn) -> Option<bool> {
+    // `fills_rows` tells whether adding the column gives the existing rows a value other than null.
     let has_default = input.starts_with("DEFAULT") && !input.starts_with("DEFAULT NULL");
     column.fills_rows |=
         has_default || input.starts_with("NOT NULL") || input.starts_with("GENERATED|AS|AUTO_INCREMENT");
 
     let shorthands = [("ASCII", "latin1"), ("UNICODE", "ucs2"), ("BYTE", "binary")];
     let shorthand = shorthands.into_iter().find(|(word, _)| input.accept(word));
+
+    // The inner option is `None` for a collation that implies no character set.
     if let Some(charset) =
         shorthand.map(|(_, charset)| Some(charset.to_owned())).or_else(|| charset_clause(input))
     {

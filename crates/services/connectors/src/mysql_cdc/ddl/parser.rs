@@ -27,6 +27,10 @@ pub(super) fn parse(mut input: Tokens<'_>, database: &str, dialect: Dialect) -> 
     input.0.is_empty().then_some(ddl)
 }
 
+/// Reads one statement, or returns `None` if it does not parse. `database` is the session's default database.
+///
+/// In a phrase, `|` separates the choices for one word. `accept` consumes a phrase if it follows, and `require` fails
+/// if it does not. `lock_timeout` skips MariaDB's `NOWAIT` or `WAIT n`.
 fn statement(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Option<Ddl> {
     if input.accept_any(&["CREATE OR REPLACE", "CREATE"]) {
         create(input, database, dialect)
@@ -80,6 +84,7 @@ fn create(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Option<Dd
         return Some(Ddl::CreateDatabase { name: input.identifier()?, if_absent, changes: options(input)? });
     }
 
+    // A sequence of MariaDB counts as a table without columns, so its options are skipped.
     if input.accept("SEQUENCE") {
         let (if_absent, name) = (input.accept("IF NOT EXISTS"), input.table_name(database)?);
         while input.value().is_some() || input.accept("=|-|+") {}
@@ -93,6 +98,8 @@ fn create(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Option<Dd
             input.accept(")");
             return Some(Ddl::CreateTable { name, if_absent, like, changes: Vec::new() });
         }
+
+        // `false` says that the columns have no IF NOT EXISTS.
         let mut changes = input.parenthesized_list(|input| element(input, false, dialect))?.concat();
         changes.extend(options(input)?);
         input.accept("START TRANSACTION");
@@ -106,6 +113,8 @@ fn create(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Option<Dd
     input.require("ON")?;
     let (name, key) = (input.table_name(database)?, key_parts(input, head)?);
     options(input)?;
+
+    // Only unique keys are tracked, so any other index changes nothing.
     Some(Ddl::AlterTable {
         name,
         changes: is_unique.then_some(Change::AddUniqueKey(key)).into_iter().collect(),
@@ -145,7 +154,8 @@ fn options(input: &mut Tokens<'_>) -> Option<Vec<Change>> {
     }
 }
 
-/// Reads a column, an index or a constraint.
+/// Reads a column, an index or a constraint. `if_absent` tells whether IF NOT EXISTS preceded it. The result is empty
+/// for an element that is neither a column nor a primary or unique key.
 fn element(input: &mut Tokens<'_>, if_absent: bool, dialect: Dialect) -> Option<Vec<Change>> {
     let mut symbol = String::new();
     if input.accept_any(&["CONSTRAINT IF NOT EXISTS", "CONSTRAINT"])
@@ -161,6 +171,7 @@ fn element(input: &mut Tokens<'_>, if_absent: bool, dialect: Dialect) -> Option<
         key_parts(input, head)
     };
 
+    // `PRIMARY KEY IF NOT EXISTS` is not parsed, which makes the table's definition unknown.
     if input.starts_with("PRIMARY KEY IF") {
         return None;
     } else if input.accept("PRIMARY KEY") {
@@ -238,6 +249,8 @@ fn alter_clause(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Opt
         change
     } else if input.accept_any(&["MODIFY|CHANGE COLUMN", "MODIFY|CHANGE"]) {
         let if_present = input.accept("IF EXISTS");
+
+        // MODIFY has the name only once, so it is read from a copy of the tokens, and again with the definition.
         let name = if keeps_name { Tokens(input.0).identifier()? } else { input.identifier()? };
         Change::ReplaceColumn { name, column: column(input, dialect)?, if_present }
     } else if input.accept("RENAME COLUMN") {
@@ -253,6 +266,7 @@ fn alter_clause(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Opt
     } else if input.accept("CONVERT TO") {
         Change::ConvertTo(charset_clause(input)??)
     } else {
+        // Anything else must be table options, of which at least one token has to be consumed.
         let length = input.0.len();
         return options(input).filter(|_| input.0.len() < length);
     };

@@ -69,6 +69,9 @@ impl Stream {
     pub(super) async fn query(&mut self, raw: &Event) -> Result<()> {
         let mut event =
             QueryEvent::read(raw, &self.charsets, self.binlog.is_mariadb()).ok_or_else(malformed)?;
+
+        // Inside a transaction, a CREATE TABLE is one that the server has generated, which is parsed with backslash
+        // escapes.
         if self.in_transaction {
             event.mark_transactional();
         }
@@ -91,10 +94,15 @@ impl Stream {
             }
             Statement::Rollback(savepoint) => self.roll_back(savepoint.as_deref())?,
             Statement::XaCommit(id) => Box::pin(self.commit_xa(&id, raw)).await?,
+
+            // The events that were kept for the prepared XA transaction are dropped.
             Statement::XaRollback(id) => {
                 self.xa.take(&id);
                 self.in_transaction = false;
             }
+
+            // These arms meet changes that were logged as statements, without their rows. Rejecting one fails the
+            // task, unless errors are tolerated.
             Statement::Change(names) => {
                 if let Some(name) = names.into_iter().find(is_captured) {
                     self.reject_statement("change", &name)?;
@@ -106,6 +114,8 @@ impl Stream {
             Statement::FunctionCall(name) if settings.takes_database(&name.database) => {
                 self.reject_statement("call", &name)?
             }
+
+            // `t` is the operation of a truncation. Without that event, a truncation counts as DDL below.
             Statement::Truncate(name) if is_captured(&name) && !settings.selection.skips("t") => {
                 let table = Table::new(
                     &name.database,
@@ -221,6 +231,7 @@ impl Stream {
         }
         drop(watch);
 
+        // A filled column is a new one that gives the existing rows values, for which the binlog has no events.
         for ((database, table), column) in change.filled_columns() {
             if settings.takes_table(database, table) {
                 settings.selection.report_new_column(database, table, column);

@@ -81,6 +81,9 @@ impl Stream {
     async fn describe(&mut self, map: &TableMap<'_>) -> Result<Option<Mapped>> {
         let (mut connection, is_mariadb) =
             (Connection::open(&self.settings).await?, self.binlog.is_mariadb());
+
+        // `lock_definition` blocks DDL, so that the catalog agrees with `end`. It returns false if there is no such
+        // table that the user may read.
         let (mut current_columns, mut current) = (Vec::new(), None);
         if catalog::lock_definition(&mut connection, map.database, map.name).await? {
             current_columns = catalog::columns(&mut connection, map.database, map.name).await?;
@@ -92,6 +95,8 @@ impl Stream {
         let end = Position::newest(&mut connection).await?;
         connection.close().await;
 
+        // A table map has names with `binlog_row_metadata=FULL`, and otherwise needs the definition from the history.
+        // There, a sequence has no columns.
         let known =
             if map.has_names() { Arc::default() } else { self.definition(map, current, &end).await? };
         if !map.has_names() && known.columns.is_empty() {

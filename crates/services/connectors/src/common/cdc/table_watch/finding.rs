@@ -50,6 +50,7 @@ impl TableWatch {
 
     /// Returns a text for each group of tables that need the same steps, with those tables.
     fn problems(&self) -> Vec<(String, Vec<&TableName>)> {
+        // A table is due if it is about to be probed or repaired.
         let due = self.due();
         let is_due = |table: &Table| due.binary_search(&table.name).is_ok();
         let present =
@@ -65,11 +66,13 @@ impl TableWatch {
             problems.push((cause, waiting));
         }
 
+        // A new primary key counts only after a probe has shown that the topic has had records.
         let rekeyed = Vec::from_iter(present().filter(|table| table.has_other_key() && !table.needs_probe));
         if !rekeyed.is_empty() {
             problems.push((self.new_key_cause(&rekeyed), names_of(rekeyed)));
         }
 
+        // An obstacle is the reason why a repair does not end the divergence.
         let mut by_obstacle = BTreeMap::<_, Vec<_>>::new();
         for table in
             present().filter(|table| table.divergence.is_some() && !table.has_other_key() && !is_due(table))
@@ -80,6 +83,7 @@ impl TableWatch {
             problems.push((self.divergence_cause(&tables), names_of(tables)));
         }
 
+        // `abandoned` has the tables that are gone, and whose topics still exist.
         if let Some((name, topic)) = self.abandoned.first() {
             let tables = Vec::from_iter(self.abandoned.iter().map(|(name, _)| name));
             let cause = format!(
