@@ -227,8 +227,11 @@ impl Log {
         if let Err(error) = synced.result {
             return Err(self.fail(*error));
         }
+
+        // What was appended while the job was in flight is copied to the journal now.
         self.catch_up_journal();
 
+        // If the log was truncated meanwhile, the job proves nothing about the offsets from the truncation on.
         let truncated_to = self.durability.truncated_to.take();
         let up_to = synced.up_to.min(truncated_to.unwrap_or(synced.up_to));
 
@@ -335,6 +338,9 @@ impl Log {
         if with_active {
             files.push(SyncFile::new(&self.location, active.opened()?, FileKind::Log, active.base()));
         }
+
+        // Later appends can be copied to the journal only once this fsync has covered the segment up to its present
+        // size.
         if with_active && self.location.journal().is_some() {
             self.durability.coverage = Coverage::AfterSync(active.size());
         }
@@ -380,6 +386,8 @@ impl Log {
     pub(crate) fn closing_sync_job(&mut self) -> Result<Option<SyncJob>, Error> {
         // A job in flight may not have synced the directory yet.
         self.durability.dir_changed |= self.durability.in_flight;
+
+        // `is_new` means that the partition directory's own entry in the log directory is not fsynced yet.
         let unflushed = &self.durability;
         let is_durable = self.ends.durable_end >= self.ends.log_end
             && unflushed.closed.is_empty()
@@ -403,6 +411,7 @@ impl Log {
             job.files.push(self.snapshot_file(snapshot)?);
         }
 
+        // The job covers every segment and snapshot.
         job.closed_below = Offset(i64::MAX);
         self.durability.in_flight = true;
         Ok(Some(job))

@@ -106,6 +106,7 @@ impl Log {
         self.check_online().map_err(MoveError::Source)?;
         self.write_staged(now).map_err(MoveError::Source)?;
 
+        // `copy_from` returns 0 if it has copied nothing.
         let source = self.reader.clone();
         while future.ends.log_end < self.ends.log_end {
             if future.copy_from(&source, CATCH_UP_BYTES, now)? == 0 && future.ends.log_end < self.ends.log_end

@@ -130,6 +130,8 @@ impl Journal {
     ) -> Result<Option<Arc<Self>>, Error> {
         assert!(!exists(&**disk, dir)?, "the previous journal must be recovered first");
 
+        // Each file takes at most 1/32 of the free space. There is no journal if that leaves less than 1/64 of the
+        // wanted size.
         let usable_bytes = disk.space(dir).map_or(u64::MAX, |space| space.usable_bytes);
         let file_bytes = file_bytes_max.min(usable_bytes / 32);
         if file_bytes < file_bytes_max / 64 {
@@ -139,6 +141,9 @@ impl Journal {
         let [first, second] = FILE_NAMES.map(|name| create_file(&**disk, &dir.join(name), file_bytes));
         let files = [first?, second?];
         disk.sync_dir(dir).context("sync", dir)?;
+
+        // The witness is a file that any broker without journal support removes when it opens the logs. So a replay
+        // can tell whether that has happened.
         create_witness(&**disk, dir)?;
 
         let state = State {

@@ -391,6 +391,7 @@ pub(crate) struct LogParts {
 }
 
 impl LogParts {
+    /// Builds the log and its reader from the recovered state.
     pub(crate) fn assemble(self) -> Log {
         let latest_epoch = self.epochs.latest();
         let view = View {

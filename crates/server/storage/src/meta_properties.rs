@@ -67,6 +67,7 @@ impl MetaProperties {
         replace_file(disk, &path, self.to_text().as_bytes()).context("write", &path)
     }
 
+    /// Parses the file's text. An empty value counts as missing. The error says what is missing or invalid.
     fn parse(text: &str) -> Result<Self, String> {
         let properties = parse_properties(text);
         let get = |key: &str| properties.get(key).filter(|value| !value.is_empty());

@@ -280,6 +280,8 @@ impl LogReader {
 }
 
 impl ReadPlan {
+    /// Returns a file range with the batches from the one that contains `from`, below `up_to` and within one segment.
+    /// With `min_one_batch`, the first batch is returned even if it exceeds `max_bytes`.
     fn read(
         &self,
         from: Offset,
@@ -302,6 +304,8 @@ impl ReadPlan {
             let segment = &self.segments[index];
             let is_active = index + 1 == self.segments.len();
             let size = if is_active { self.active_size } else { segment.size() };
+
+            // `first` holds the start and end positions of the first batch.
             let first = match self.first {
                 Some(first) if is_active => first,
                 _ => match segment.find(from, size)? {
@@ -309,6 +313,8 @@ impl ReadPlan {
                     None => continue,
                 },
             };
+
+            // A sampled read verifies the first batch's CRC.
             if self.sampled {
                 segment.step(segment.scan(first.0, first.1)?.next_verified())?;
             }

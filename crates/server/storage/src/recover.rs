@@ -114,6 +114,8 @@ impl Log {
         let has_topic_id = names.iter().any(|name| name == partition_metadata::FILE_NAME);
         spec.topic_id = check_topic_id(&spec, has_topic_id)?;
 
+        // `OffsetFile::TIERED` holds the log start offset of a tiered log, and `OffsetFile::DELETED` the offset below
+        // which records were deleted.
         let has_epochs = names.iter().any(|name| name == leader_epochs::FILE_NAME);
         let has_log_start = names.iter().any(|name| name == OffsetFile::TIERED.name);
         let deleted_below = if names.iter().any(|name| name == OffsetFile::DELETED.name) {
@@ -150,11 +152,15 @@ impl Log {
         loading.load_segments(&found.segments)?;
         let mut log = loading.finish(spec)?;
 
+        // The recorded deletion must not lie above the log start offset, because the log may get new records from
+        // there.
         log.deleted_below = deleted_below;
         log.limit_deletion(log.ends.log_start)?;
         if has_log_start {
             log.stored_log_start = OffsetFile::TIERED.read(log.location.disk(), &log.location.dir())?;
         }
+
+        // A tiered log may begin below its first local segment. That start and its epochs are kept for `open_tiered`.
         log.save_remote_prefix(recovery.log_start.max(log.stored_log_start));
         Ok(log)
     }
@@ -217,7 +223,8 @@ impl LogLoader {
                 segment.release_blocks_after_crash(*allocated_bytes)?;
             }
 
-            // A segment below the recovery point is trusted if its indexes are sane.
+            // A segment below the recovery point is trusted if its indexes are sane. `false` means that a missing
+            // index file is not.
             let limit = found.get(index + 1).map(|next| next.base);
             if index < first_unflushed && segment.indexes_are_sane(false)? {
                 self.segments.push(segment);
@@ -227,6 +234,8 @@ impl LogLoader {
                 continue;
             }
 
+            // `kept` means that the page cache has survived, so that at most the process has crashed. The segment
+            // without a `limit` is the active one.
             let is_trusted =
                 self.recovery.kept && self.recover_after_process_crash(&segment, limit.is_none())?;
             if is_trusted {
@@ -390,8 +399,9 @@ impl LogLoader {
         // The active segment is fsynced separately.
         self.durability.closed.retain(|segment| segment.base() != active.segment.base());
 
-        // The leading epochs are rebuilt before the cache is truncated, because the cache's only entry may start at
-        // the log end offset.
+        // Leading epochs are those before the checkpoint's first entry, and trailing epochs those after its last. The
+        // leading epochs are rebuilt before the cache is truncated, because the cache's only entry may start at the
+        // log end offset.
         self.rebuild_leading_epochs(log_start)?;
         self.epochs_changed |= self.epochs.truncate_from_end(log_end);
         self.add_trailing_epochs(log_end)?;
@@ -516,6 +526,7 @@ impl LogLoader {
         remove_if_there(self.location.disk(), &path).context("remove", &path)
     }
 
+    /// Builds the log from the loaded segments and state, and derives its durable end offset and high watermark.
     fn assemble(
         mut self,
         spec: LogSpec,
@@ -524,7 +535,8 @@ impl LogLoader {
         log_start: Offset,
         log_end: Offset,
     ) -> Log {
-        // A broker opens all its logs at startup, but uses few of them at a time.
+        // The segments' file handles are released: a broker opens all its logs at startup, but uses few of them at a
+        // time.
         self.segments.iter().for_each(|segment| segment.release());
 
         let durable_end =

@@ -157,7 +157,8 @@ impl Plan {
     }
 }
 
-/// Chooses the remedy for a finding that the next startup would not handle.
+/// Chooses the remedy for a finding that the next startup would not handle. `known` holds the ids that the operator
+/// has supplied. `Remedy::Ask` means that the repair needs more of the operator's input.
 fn remedy(
     disk: &dyn Disk,
     dir: &Path,

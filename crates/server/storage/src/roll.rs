@@ -95,10 +95,12 @@ impl Log {
         self.try_roll_at(base, now).map_err(|error| self.fail(error))
     }
 
+    /// Closes the active segment, and starts a new one at offset `base`.
     fn try_roll_at(&mut self, base: Offset, now: Now) -> Result<(), Error> {
         assert!(self.staged.is_empty(), "staged batches must be written before a roll");
         assert!(base >= self.ends.log_end, "a new segment must not overlap the log");
 
+        // Journal entries stay valid only while their segment is active, so they are withdrawn first.
         self.withdraw_from_journal()?;
         // The epochs must be in the checkpoint before the roll. After a crash, Apache Kafka first recovers the
         // segments that have no index file, such as a new segment. Kafka would then mistake that segment's first

@@ -209,6 +209,8 @@ impl Log {
     /// An I/O operation failed.
     pub fn patch(&mut self, offset: Offset, copy: &[u8]) -> Result<Patched, Error> {
         self.check_online()?;
+
+        // A scrub of 0 bytes confirms the corruption at `offset`. If it is gone, there is nothing to repair.
         let found = self.reader.scrub(offset, 0)?.corruption.filter(|found| found.offset == offset);
         let Some(Corruption { position, .. }) = found else { return Ok(Patched::Repaired) };
         let SegmentBounds { segment, size, limit, .. } = self.reader.segment_bounds(offset);

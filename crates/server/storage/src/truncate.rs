@@ -79,7 +79,10 @@ impl Log {
         self.record_deletion(offset)
     }
 
+    /// Removes the records from `offset` on, which must not lie below the first segment. The log ends earlier if
+    /// `offset` is inside a batch.
     fn try_truncate_to(&mut self, offset: Offset, now: Now) -> Result<(), Error> {
+        // Journal entries stay valid only while their segment merely grows, so they are withdrawn first.
         self.withdraw_from_journal()?;
 
         let mut segments = self.segments().to_vec();
@@ -87,6 +90,8 @@ impl Log {
         let removed = segments.split_off(kept);
         let last = segments.last().expect("the first segment begins at or before the offset").clone();
         let (position, end) = last.truncation_point(offset)?;
+
+        // The recorded deletion must not lie above `end`, because the log gets new records from there.
         self.limit_deletion(end)?;
 
         // Hide the records from readers before removing them.

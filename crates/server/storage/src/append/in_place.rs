@@ -48,7 +48,8 @@ impl Log {
         }
     }
 
-    /// Adds `batch` to `growth`, and returns whether writing all batches of `growth` is still an append in place.
+    /// Adds `batch` to `growth`, the batches of the next write, and returns whether writing all of them is still an
+    /// append in place. `is_abort` says whether the batch is an abort marker.
     pub(super) fn grows_in_place(
         &self,
         growth: &mut Growth,

@@ -166,6 +166,8 @@ impl Log {
                     return Err(AppendRefusal::because(ErrorCode::CORRUPT_MESSAGE, tail.to_string()));
                 }
             };
+
+            // The batches of a later epoch than `leader_epoch` are left out, without an error.
             if batch.partition_leader_epoch() > leader_epoch {
                 break;
             }
@@ -218,9 +220,12 @@ impl Log {
         match producer {
             Some(ProducerUpdate::Data(batch)) => self.producers.apply(&batch),
             Some(ProducerUpdate::Marker(marker)) => {
+                // A marker that aborts a transaction yields an entry for the transaction index.
                 let completed = self.producers.apply_marker(&marker);
                 self.staged.aborted.extend(completed.and_then(|completed| completed.aborted()));
             }
+
+            // A batch without a producer only moves the producer state's end offset.
             None => self.producers.advance(last_offset.next()),
         }
 

@@ -50,7 +50,8 @@ pub(super) fn validate(
             return validate_client_batch(log, config, now, &batch, payload);
         }
 
-        // The decompressed bytes are counted even if the batch is rejected.
+        // `CODEC_BYTES` counts this thread's decompression and recompression work. The decompressed bytes are counted
+        // even if the batch is rejected.
         let output_bytes = || SCRATCH.with_borrow(|scratch| scratch.decompressors.output_bytes());
         let before = output_bytes();
         let validated = validate_client_batch(log, config, now, &batch, payload);
@@ -76,6 +77,8 @@ pub(super) fn validate(
     Ok(ValidatedBatch { header, payload })
 }
 
+/// Validates every record of a client's batch. Returns the header and the payload to append, which is a new one if
+/// validation has rewritten the records.
 fn validate_client_batch(
     log: &TopicPartition,
     config: &LogConfig,

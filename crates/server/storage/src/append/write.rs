@@ -43,6 +43,7 @@ impl Log {
         );
         self.schedule_epoch_write()?;
 
+        // Each batch takes two slices, for its header and its payload. Few batches need no allocation for them.
         let start = self.active.segment.size();
         let file = self.active.segment.opened()?;
         if staged.batches.len() <= STACK_BATCHES {

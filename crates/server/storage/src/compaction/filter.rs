@@ -85,7 +85,8 @@ struct BatchRetention {
 }
 
 impl Filter<'_> {
-    /// Filters the batch in `bytes`. If the batch is rewritten, the new batch is appended to `out`.
+    /// Filters the batch in `bytes`, whose message format version is `magic`. If the batch is rewritten, the new batch
+    /// is appended to `out`.
     ///
     /// # Errors
     /// The batch is corrupt.
@@ -123,6 +124,7 @@ impl Filter<'_> {
             Err(id) => return Err(format!("unknown compression type id: {id}")),
         };
 
+        // An unexpired tombstone is treated like a record with a value.
         let horizon = batch.delete_horizon();
         let retain_tombstones = !self.is_expired(&batch);
         let mut kept: Vec<RecordView<'_>> = Vec::new();

@@ -156,6 +156,8 @@ impl CleanJob {
             self.plan.first_uncleanable,
         );
 
+        // Tombstones of the formats v0 and v1 have no delete horizon. They are retained only in segments that were
+        // modified after this time.
         let clean =
             self.segments[..covered].partition_point(|segment| segment.base() < self.plan.first_dirty);
         let legacy_horizon_ms = match self.segments[..clean].last() {
@@ -168,6 +170,9 @@ impl CleanJob {
             map_utilization: map.utilization(),
             ..Default::default()
         };
+
+        // `newest` is a bitmap of the map's offsets. Its last argument is a number of bits, which limits the bitmap to
+        // 1/64 of the map's memory.
         Ok(CleanRound {
             transactions: CleanedTransactions::new(self.aborted(Offset::ZERO)?),
             newest: map.newest(self.plan.first_dirty, map_end, memory.map_bytes / 64 * 8),
@@ -216,6 +221,8 @@ impl CleanRound {
         }
 
         let Some(group) = self.groups.next() else { return Ok(None) };
+
+        // The segment counts as unswapped until the log has swapped it in.
         self.unswapped.fetch_add(1, Ordering::Relaxed);
         let sources = self.job.segments[group].to_vec();
         let mut throttle = Throttle::new(throttler, &self.job.cancel_token);
@@ -300,6 +307,7 @@ fn copy_retained_batches(
         let start = out.len();
         let (max_timestamp, last_offset) =
             match filter.filter_batch(bytes, scanned.magic, out).map_err(corrupt)? {
+                // A deleted batch writes nothing, so these values are not used.
                 FilterResult::Deleted => (scanned.max_timestamp, scanned.last_offset),
                 FilterResult::Unchanged => {
                     out.extend_from_slice(bytes);
@@ -398,6 +406,8 @@ impl OffsetMapBuilder {
             self.transactions.on_control(&batch, committed);
             return Ok(true);
         }
+
+        // `on_data` returns whether the batch belongs to an aborted transaction.
         if self.transactions.on_data(&batch) || batch.record_count() == 0 {
             return Ok(true);
         }

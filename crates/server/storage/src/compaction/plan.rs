@@ -80,6 +80,7 @@ impl LogReader {
         self.view().config.cleanup_policy.compact
     }
 
+    /// Returns the log's cleanable range with its sizes, or `None` if the log is not compacted.
     fn try_cleanable(&self, now: WallTime) -> Result<Option<Cleanable>, Error> {
         let (segments, ends, config, checkpoint) = {
             let view = self.view();
@@ -108,6 +109,8 @@ impl LogReader {
         let begin = segment_of(&segments, first_dirty.min(segments[end].base()));
         let size = |range: &[Arc<Segment>]| range.iter().map(|segment| segment.size()).sum();
         let clean = closed.partition_point(|segment| segment.base() < first_dirty);
+
+        // `delay_ms` is by how much the oldest dirty record has exceeded `max.compaction.lag.ms`.
         let delay_ms = match config.max_compaction_lag_ms {
             i64::MAX => 0,
             lag => delay_ms(dirty, now.0.saturating_sub(lag.max(0)))?,

@@ -129,6 +129,8 @@ impl Log {
             }
         }
 
+        // The new files get the suffix `.swap`, and lose it once the sources are gone. After a crash in between,
+        // loading the log completes the swap.
         cleaned.is_swapped = true;
         cleaned.segment.rename_files(suffix::CLEANED, suffix::SWAP)?;
         // The sources are deleted oldest first, so that those left by a crash all follow the `.swap` segment's base

@@ -93,6 +93,8 @@ impl BackupDisk {
 
         let file = match self.inner.open(path, OpenMode::Read) {
             Ok(file) => file,
+
+            // A file that does not exist yet has no original bytes to keep.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 state.exempt.insert(path.to_owned());
                 return Ok(());

@@ -115,6 +115,8 @@ impl Recording {
     pub fn states(&self, torn: u64, mut visit: impl FnMut(CrashState)) -> usize {
         let disk = MemoryDisk::new();
         let mut handles = Vec::new();
+
+        // `mark` is the last marker that the test has set, such as "offset 17 is acknowledged from here on".
         let mut mark = 0;
         let mut visited = HashSet::new();
         let changes = self.changes();

@@ -155,6 +155,7 @@ impl File for OsFile {
     fn write_at(&self, mut buffers: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
         self.recent.record(position, monotonic_time());
 
+        // A small header and payload are copied into one buffer, and written with a plain `pwrite`.
         if let [header, payload] = buffers
             && header.len() + payload.len() <= JOINED_BYTES_MAX
         {
@@ -176,6 +177,8 @@ impl File for OsFile {
                 Ok(written) => {
                     position += written as u64;
                     IoSlice::advance_slices(&mut buffers, written);
+
+                    // Nothing was written because the buffers were all empty.
                     if written == 0 {
                         return Ok(());
                     }

@@ -89,12 +89,14 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
         read_entries(file, &mut segments)?;
     }
 
-    // Without the witness, another program has opened the logs, so nothing may be written to the segments.
+    // The witness is a file that any broker without journal support removes. Without the witness, another program has
+    // opened the logs, so nothing may be written to the segments.
     let witness_dir = dir.join(WITNESS_DIR);
     let has_witness = is_there(disk, &witness_dir.join(WITNESS_FILE))?;
     let mut quarantined = Vec::new();
     let mut replayed_bytes: BTreeMap<String, usize> = BTreeMap::new();
     for SegmentWrites { target, writes } in segments.values() {
+        // The writes are dropped if the partition's directory is gone, or belongs to another topic of the same name.
         if !has_log(disk, dir, target)? {
             continue;
         }

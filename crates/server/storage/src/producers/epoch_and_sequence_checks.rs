@@ -87,6 +87,7 @@ impl ProducerEntry {
         })
     }
 
+    /// Checks that a batch continues the producer's sequence numbers, which start at 0 in each producer epoch.
     fn check_sequence(&self, batch: &ProducerBatch) -> Result<(), ProducerRefusal> {
         let refused = |what: &str| {
             Err(ProducerRefusal {

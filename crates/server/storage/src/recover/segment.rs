@@ -65,6 +65,8 @@ pub(super) fn recover_segment(
             Ok(Step::End) => break,
             Ok(Step::Batch((at, bytes))) => match check_offsets(&at, next, segment.base(), limit) {
                 Some(reason) => {
+                    // If this batch overlaps a previous batch that followed a gap, then the previous batch's base
+                    // offset, which the CRC does not cover, was corrupt.
                     corrupt_offset = after_gap.filter(|_| at.base_offset < next);
                     Err(reason)
                 }
@@ -214,6 +216,8 @@ pub(super) fn recover_tail(config: &LogConfig, segment: &Arc<Segment>, now: Now)
         match indexed {
             // An entry written by Kafka may cover several batches of one append.
             Some(entry) if at.last_offset <= entry.offset => active.track_unindexed(&at),
+
+            // The first scanned batch lies beyond the index entry that points at it, so the index is wrong.
             Some(_) if last.is_none() => return Ok(false),
             _ => active.track_batch(
                 at.max_timestamp,
@@ -226,6 +230,7 @@ pub(super) fn recover_tail(config: &LogConfig, segment: &Arc<Segment>, now: Now)
         last = Some(at);
     }
 
+    // The last index entry points at no complete batch.
     if indexed.is_some() && last.is_none() {
         return Ok(false);
     }

@@ -73,6 +73,8 @@ impl SegmentIndexes {
     /// The reason why the objects are unusable.
     pub fn parse(manifest_bytes: &[u8], bytes: &Bytes, default_chunk_size: u64) -> Result<Self, String> {
         let Manifest { segment, chunk_size, sections } = Manifest::parse(manifest_bytes)?;
+
+        // The checksums follow the last of the five sections.
         let trailer = bytes.get(sections[4].end..).ok_or("the indexes are truncated")?;
         let checksums = if trailer.is_empty() {
             None
@@ -81,6 +83,8 @@ impl SegmentIndexes {
         };
 
         let [offsets, times, snapshot, epochs, aborted] = sections.map(|range| bytes.slice(range));
+
+        // The last two arguments, the time and the expiration, are chosen so that no producer expires.
         let producers = ProducerStateManager::from_snapshot(snapshot.clone(), segment.end, 0, i64::MAX)
             .map_err(|error| format!("the producer snapshot: {error}"))?;
 

@@ -26,6 +26,7 @@ pub struct Manifest {
 }
 
 impl Manifest {
+    /// Returns the manifest as JSON. Its `endOffset` is inclusive, and an empty transaction index is written as null.
     pub(super) fn encode(&self) -> Vec<u8> {
         let Self { segment, chunk_size, sections } = self;
         let section = |(name, range): (&str, &Range<usize>)| {

@@ -94,7 +94,8 @@ impl<'a> RemoteReader<'a> {
         Self { local, remote, history: local.history(), source }
     }
 
-    /// Like [`LogReader::read`].
+    /// Like [`LogReader::read`]. With `min_one_batch`, the first batch is returned even if it exceeds `max_bytes`.
+    /// With `with_aborted`, the result lists the aborted transactions that overlap the records.
     ///
     /// # Errors
     /// Why the read must be repeated, or cannot succeed.
@@ -114,6 +115,7 @@ impl<'a> RemoteReader<'a> {
                 return self.read_local(from, up_to, (max_bytes, min_one_batch), with_aborted);
             }
 
+            // A span is the part of a remote segment that this log uses.
             let span = self.remote.find(&self.history, from).ok_or(Miss::Hole(from))?;
             let Some(RemoteBatches { bytes, headers }) =
                 self.batches(&span, up_to, (max_bytes, min_one_batch))?
@@ -123,6 +125,7 @@ impl<'a> RemoteReader<'a> {
                 continue;
             };
 
+            // No batch fits within the limits.
             let Some(last) = headers.last() else { break };
             let aborted = if with_aborted { self.aborted(from, last.next_offset())? } else { Vec::new() };
             return Ok(RemoteRead {
@@ -189,6 +192,7 @@ impl<'a> RemoteReader<'a> {
                 *cursor = batch.next_offset();
             }
 
+            // The cached parts that the search has used so far are released.
             self.source.advance();
         }
     }
@@ -250,6 +254,7 @@ impl<'a> RemoteReader<'a> {
                 *cursor = batch.next_offset();
             }
 
+            // The cached parts that the search has used so far are released.
             self.source.advance();
         }
         Ok(())
@@ -313,6 +318,8 @@ impl<'a> RemoteReader<'a> {
             });
             match following {
                 Ok(following) => next = following,
+
+                // The batches that are cached are returned without waiting for the rest.
                 Err(Miss::NotCached) if !headers.is_empty() => break,
                 Err(miss) => return Err(miss),
             }
@@ -346,6 +353,8 @@ impl<'a> RemoteReader<'a> {
             }
 
             let span = self.remote.find(&self.history, at).ok_or(Miss::Hole(at))?;
+
+            // A later segment without abort markers has nothing to add, so its indexes are not downloaded.
             if at > from && !span.segment.has_aborts {
                 at = span.end;
                 continue;

@@ -146,6 +146,8 @@ impl LogReader {
         let limits = (tiering.local_retention_ms, tiering.local_retention_bytes);
         let local_start = expired_end(&runs, limits, uploaded_end.min(confirmed_end), now).max(log_start);
 
+        // The leader rolls the active segment once it has exceeded local retention or `segment.ms`, because only a
+        // closed segment can be uploaded.
         let active = local.last().filter(|last| last.is_active && leads && !tiering.is_copy_disabled);
         let must_roll = match active {
             Some(active) => {
@@ -199,6 +201,8 @@ impl LogReader {
                 continue;
             }
 
+            // An upload is due once the segment is `remote.copy.lag.ms` old, or `remote.copy.lag.bytes` of newer
+            // segments follow it. A negative lag never makes it due.
             let age_ms = now.wall.0.saturating_sub(segment.max_timestamp.min(segment.modified.0)).max(0);
             let is_due = (0..=age_ms).contains(&tiering.copy_lag_ms)
                 || u64::try_from(tiering.copy_lag_bytes).is_ok_and(|lag| newer_bytes >= lag);

@@ -235,6 +235,9 @@ impl Repair<'_> {
                 RECOVERY_POINTS => Some(log.recovery_point),
                 HIGH_WATERMARKS => Some(log.high_watermark),
                 LOG_STARTS => log.log_start,
+
+                // The remaining file is the cleaner's checkpoint. It gets no new entry, and an existing one is capped
+                // at the recovery point.
                 _ => {
                     before.get(&log.topic_partition).map(|first_dirty| (*first_dirty).min(log.recovery_point))
                 }

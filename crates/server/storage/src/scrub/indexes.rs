@@ -146,6 +146,9 @@ impl LogReader {
         {
             stored.retain(|entry| entry.last_offset < bounds.limit);
         }
+
+        // `replayed` holds the aborted transactions that a replay of the log finds, by marker offset. The log still
+        // has all records from `complete_from` on.
         let (replayed, complete_from) = if markers.is_empty() {
             (BTreeMap::new(), Offset::ZERO)
         } else {

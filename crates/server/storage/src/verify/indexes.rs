@@ -183,7 +183,8 @@ impl Indexes {
     }
 }
 
-/// Verifies the transaction index. The entries' markers must be in order and within the segment's offsets.
+/// Verifies the transaction index. The entries' markers must be in order and within the segment's offsets. A fault
+/// counts as corruption only if the index is `trusted`, which means that the next startup would not rebuild it.
 pub(super) fn aborted(
     disk: &dyn Disk,
     dir: &Path,

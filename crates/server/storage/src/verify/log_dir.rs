@@ -32,6 +32,7 @@ const FILES: [&str; 7] = [
     meta_properties::FILE_NAME,
 ];
 
+/// Verifies the log directory `dir` with all its partitions, and adds the findings to `report`.
 pub(super) fn verify(disk: &dyn Disk, dir: &Path, report: &mut Report) -> Result<(), Error> {
     verify_identity(disk, dir, report)?;
     let clean = clean_shutdown::read(disk, dir)?.is_some();

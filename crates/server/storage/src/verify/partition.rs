@@ -46,6 +46,8 @@ struct PartitionFiles {
     temporary: BTreeSet<Offset>,
 }
 
+/// Verifies the partition directory `dir`, and adds the findings to `report`. Returns the partition's log end offset
+/// and topic id, as far as they are known.
 pub(super) fn verify(
     disk: &dyn Disk,
     dir: &Path,
@@ -88,7 +90,8 @@ pub(super) fn verify(
     Ok(VerifiedPartition { end, topic_id })
 }
 
-/// Sorts a partition's files by kind. Leftover and unknown files are reported, and metadata snapshots are verified.
+/// Sorts a partition's files by kind. Leftover and unknown files are reported with `Severity::Left`, as harmless, and
+/// metadata snapshots are verified.
 fn list_files(
     disk: &dyn Disk,
     dir: &Path,
@@ -155,6 +158,9 @@ fn verify_segments(
     let mut is_compacted = hints.is_compacted;
     for (at, base) in bases.iter().enumerate() {
         let next = bases.get(at + 1).copied();
+
+        // A segment is trusted if the next startup would not recover it: after a clean shutdown, or if it lies below
+        // the recovery point.
         let synced = hints.recovery_point.zip(next).is_some_and(|(point, next)| next <= point);
         let synced_end = hints.recovery_point.unwrap_or(Offset::ZERO);
         let bounds = Bounds { base: *base, next, trusted: hints.clean || synced, synced_end };
@@ -321,6 +327,8 @@ struct EpochMismatch {
 }
 
 impl EpochChecker {
+    /// Compares a batch's leader epoch with `expected`, what the checkpoint has for its offset. A batch without an
+    /// epoch is skipped. A mismatch may stay pending until the next batch shows which side is wrong.
     fn on_batch(
         &mut self,
         batch: &BatchInfo,
@@ -344,6 +352,8 @@ impl EpochChecker {
         let of_batch = format!("the batch at offset {offset} has epoch {epoch}");
         match expected {
             EpochLookup::Epoch(expected) if expected == epoch => self.agreed = self.agreed.max(Some(epoch)),
+
+            // Earlier batches agreed with the checkpoint on a higher epoch, so this batch's epoch is corrupt.
             EpochLookup::Epoch(expected) if self.agreed > Some(epoch) => {
                 Self::report_batch(epoch, expected, path, batch.position, report);
             }

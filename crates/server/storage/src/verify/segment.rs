@@ -72,6 +72,7 @@ pub(super) fn verify(
             Step::End => break,
             Step::Batch(found) => found,
             Step::Bad(bad) => {
+                // No crash can tear a batch below the recovery point, so damage there is corruption.
                 let severity = if end < bounds.synced_end {
                     Severity::Wrong
                 } else {
@@ -164,7 +165,8 @@ fn check_offsets(batch: &BatchInfo, end: Offset, next: Option<Offset>) -> Option
     })
 }
 
-/// Verifies a batch's records and returns their number.
+/// Verifies a batch's records and returns their number. An entry of the formats v0 and v1 is not examined, and counts
+/// as one record.
 fn verify_records(at: &BatchInfo, bytes: &[u8], decompressors: &mut Decompressors) -> Result<u64, String> {
     if at.magic < 2 {
         return Ok(1);

@@ -18,6 +18,8 @@ use super::{Filter, FilterResult, records_bytes_max};
 const ATTRIBUTES: usize = 17;
 
 impl Filter<'_> {
+    /// Filters one v0 or v1 log entry: a message, or a compressed wrapper of messages. If the entry is rewritten, the
+    /// new batch is appended to `out`.
     pub(super) fn filter_legacy(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<FilterResult, String> {
         let (entry, messages) = messages_of(bytes, &mut self.decompressors)?;
         let count = messages.len();

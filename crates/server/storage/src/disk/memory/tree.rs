@@ -226,6 +226,8 @@ impl Tree {
         self.content(id).current.len() as u64
     }
 
+    /// Simulates a crash: every file and directory falls back to its fsynced state, plus the unsynced changes that
+    /// `crash` lets survive. A torn inode keeps a seeded random part of them.
     pub(super) fn crash(&mut self, crash: Crash) {
         let mut rng = SplitMix(match crash {
             Crash::Torn(seed) => seed,
