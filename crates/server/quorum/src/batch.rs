@@ -52,6 +52,7 @@ impl LogBatches {
         Self { bytes, decompressors: Decompressors::new() }
     }
 
+    /// Decodes the batch at the start of the remaining bytes, without moving past it.
     fn read(&mut self) -> Result<LogBatch, Error> {
         let damaged = |reason: String| Error::Batch { position: self.bytes.len(), reason };
         let batch = Batch::parse(&self.bytes).map_err(|error| damaged(error.to_string()))?;

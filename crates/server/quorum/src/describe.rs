@@ -48,6 +48,7 @@ impl Quorum {
             return refusal(request, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };
 
+        // An offset or time that is not known is reported as -1.
         let replica_state =
             |key: ReplicaKey, progress: Option<&crate::role::leader::Progress>| ReplicaState {
                 replica_id: key.id.0,
@@ -67,7 +68,7 @@ impl Quorum {
         };
 
         let voters = self.history.voters();
-        // Static voters have no directory id.
+        // Static voters come from the configuration, so no record in the log sets them, and they have no directory id.
         let is_static = self.history.voters_offset().is_none();
         let voter_state = |voter: &Voter| {
             let state = match voter.key.id == self.local.key.id {

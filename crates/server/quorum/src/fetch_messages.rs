@@ -179,6 +179,8 @@ impl RaftRequest {
     }
 }
 
+/// Builds the Fetch for the records from `offset` on. `epoch` is the sender's current leader epoch, and `last_epoch`
+/// the epoch of its last record. An unknown `high_watermark` is sent as -1.
 fn new_fetch_request(
     epoch: LeaderEpoch,
     offset: Offset,
@@ -257,6 +259,7 @@ impl RaftResponse {
         }
     }
 
+    /// Converts a Fetch response. The error says why the response is malformed.
     fn from_fetch(response: fetch_response::FetchResponse) -> Result<Self, String> {
         if response.error_code != ErrorCode::NONE {
             return Ok(Self::refusal(response.error_code));
@@ -299,6 +302,7 @@ impl RaftResponse {
         })
     }
 
+    /// Converts a FetchSnapshot response. The error says why the response is malformed.
     fn from_snapshot(response: fetch_snapshot_response::FetchSnapshotResponse) -> Result<Self, String> {
         if response.error_code != ErrorCode::NONE {
             return Ok(Self::refusal(response.error_code));
@@ -456,6 +460,7 @@ impl RaftResponse {
         };
 
         match self.content {
+            // A Fetch response has no fields for these payloads.
             Payload::Nothing | Payload::SnapshotChunk { .. } | Payload::Vote(_) | Payload::Versions(_) => {}
             Payload::Batches { bytes, high_watermark } => {
                 partition.high_watermark = high_watermark.map_or(-1, |offset| offset.0);

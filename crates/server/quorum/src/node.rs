@@ -299,7 +299,8 @@ impl Quorum {
             return Some(OutboundRequest { number, recipient: destination, body });
         }
 
-        // A replica that fetches has no round of requests. In every other role, the round selects the next voter.
+        // A round tracks one request to each of the other voters. A replica that fetches has no round. In every other
+        // role, the round selects the next voter.
         let (epoch, log_end, last_epoch) = (self.epoch(), self.log_end, self.last_epoch);
         let endpoint = self.local.endpoints.first().cloned();
         let (round, is_pre_vote) = match &mut self.role {
@@ -327,6 +328,8 @@ impl Quorum {
             Role::Resigned(role) => {
                 RaftRequest::EndEpoch { epoch, successors: role.successors.clone(), endpoint }
             }
+
+            // The remaining roles are Prospective and Candidate.
             _ => RaftRequest::Vote(VoteRequest {
                 epoch,
                 voter: Some(voter.key),
@@ -349,6 +352,7 @@ impl Quorum {
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> Result<(), Error> {
+        // If this answers the fetch in flight, `take` marks that fetch as complete.
         if self.fetch_state.take(number) {
             return self.on_fetch_response(response, now, effects);
         }
@@ -572,7 +576,8 @@ impl Quorum {
     }
 }
 
-/// Checks that this replica can join the quorum, as a voter or as an observer.
+/// Checks that this replica can join the quorum, as a voter or as an observer. `has_servers` says whether
+/// `controller.quorum.bootstrap.servers` is set.
 fn check_voters(
     voters: &VoterSet,
     local: ReplicaKey,

@@ -50,6 +50,7 @@ impl Quorum {
         effects: &mut Vec<Effect>,
     ) -> RaftResponse {
         let (code, content) = match &request.body {
+            // An epoch is implausible if adopting it could use up the epochs, after which no leader could be elected.
             RaftRequest::Vote(VoteRequest { epoch, .. })
             | RaftRequest::BeginEpoch { epoch, .. }
             | RaftRequest::EndEpoch { epoch, .. }

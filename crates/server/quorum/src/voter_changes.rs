@@ -174,7 +174,8 @@ impl Quorum {
         Ok(())
     }
 
-    /// Records a voter's endpoints and `kraft.version` range. An unchanged voter succeeds without an append.
+    /// Records a voter's endpoints and `kraft.version` range. An unchanged voter succeeds without an append. `id`
+    /// identifies the request in the `Effect::Changed` that reports the outcome.
     fn begin_update(
         &mut self,
         id: u64,
@@ -289,8 +290,9 @@ impl Quorum {
         Some((voter.endpoints.first()?.clone(), RaftRequest::Versions))
     }
 
-    /// Continues an AddRaftVoter with the new voter's `kraft.version` range. `levels` is `None` if the
-    /// ApiVersions request failed.
+    /// Continues an AddRaftVoter with the response to request `number`. `levels` is the new voter's lowest and highest
+    /// supported `kraft.version`, or `None` if the ApiVersions request failed. A response that no pending change
+    /// awaits is ignored.
     pub(crate) fn on_api_versions_response(
         &mut self,
         number: u64,
@@ -376,7 +378,8 @@ impl Quorum {
         }
     }
 
-    /// Appends a `VotersRecord`. The new voter set takes effect at once, before it is committed.
+    /// Appends a `VotersRecord`. The new voter set takes effect at once, before it is committed. `id` is the request
+    /// that gets its response at the commit, if any. With `is_upgrade`, the batch first raises `kraft.version` to 1.
     fn append_voters(
         &mut self,
         id: Option<u64>,

@@ -191,7 +191,9 @@ impl Quorum {
             ));
         }
 
-        // A new epoch or leader changes the role, which resets the fetch state, so the payload is then dropped.
+        // A new epoch or leader changes the role, which resets the fetch state, so the payload is then dropped. After
+        // failures, fetches alternate between the leader and leader discovery, so this one need not have gone to the
+        // leader.
         let sent_to_leader = self.fetch_state.is_leaders_turn();
         if self.update_leader_and_epoch(&response.leadership, now, effects) {
             return Ok(());
@@ -204,6 +206,7 @@ impl Quorum {
             let resigned = response.leadership.code == ErrorCode::NOT_LEADER_OR_FOLLOWER
                 && response.leadership.epoch == self.epoch();
             if resigned && sent_to_leader {
+                // The fetch timeout is shortened, because the leader is known to be gone.
                 self.on_leader_down(now);
             }
             return Ok(());
@@ -217,6 +220,7 @@ impl Quorum {
         }
 
         match response.content {
+            // These payloads carry nothing for a fetch.
             Payload::Nothing | Payload::Vote(_) | Payload::Versions(_) => {}
             Payload::Batches { bytes, high_watermark } => {
                 if !bytes.is_empty() {

@@ -109,6 +109,8 @@ impl Quorum {
 
         self.state.leader_id = Some(self.local.key.id);
         self.state.voted = None;
+
+        // `elections` counts the consecutive elections that this replica has not won.
         self.elections = 0;
         effects.push(self.persist_state());
 
@@ -125,8 +127,8 @@ impl Quorum {
 
         effects.push(self.append_epoch_start(&granting, now));
 
-        // A voter whose removal is not yet committed can be elected. Marking the removal as pending makes this
-        // leader resign once the removal commits.
+        // A voter whose removal is not yet committed can be elected. Marking the removal as pending makes this leader
+        // resign once the removal commits. `None` means that no request awaits the outcome.
         if !self.is_voter() {
             self.await_commit(None);
         }
