@@ -400,7 +400,8 @@ impl<S: LeaderState> Shard<S> {
         (&mut self.leader_state, view)
     }
 
-    /// Carries out a decision: changes its timers, writes its records, and releases or defers its replies.
+    /// Carries out a decision: changes its timers, writes its records, and releases or defers its replies. `ticket`
+    /// identifies the request that led to the decision, and is `None` if there was no request, as for a timer.
     fn apply(
         &mut self,
         epoch: LeaderEpoch,
@@ -420,6 +421,8 @@ impl<S: LeaderState> Shard<S> {
             self.write(epoch, decision.records, in_transaction, out);
         }
 
+        // `answers` are replies to requests that were deferred earlier. The decision's own reply joins them, unless it
+        // is deferred too.
         let mut answers = decision.answers;
         answers.extend(ticket.zip(decision.reply));
         let deadline = self.write_timeout_ms.map(|ms| now.mono.plus_ms(ms));
