@@ -105,6 +105,8 @@ impl Controller {
         random: Box<dyn Random>,
         bootstrap: Vec<MetadataRecord>,
     ) -> Self {
+        // If the node's configs do not parse, fallbacks apply: no unclean elections, `min.insync.replicas` 1, no
+        // authorizer and no delegation tokens.
         let config = settings.configs.broker_config();
         let defaults = Defaults {
             unclean: config.as_ref().is_ok_and(|config| config.unclean_leader_election_enable),
@@ -194,6 +196,8 @@ impl Controller {
         }
     }
 
+    /// Handles a BrokerHeartbeat: renews the broker's session, and stores its log report, which lists its replicas of
+    /// leaderless partitions. If the report may allow an election, a timer runs the comparison of the logs at once.
     fn heartbeat(
         &mut self,
         view: &View<'_, State>,
@@ -214,6 +218,8 @@ impl Controller {
                 if may_elect {
                     timers.push(TimerChange::Arm(ControllerTimer::LogComparison(id), now.mono));
                 }
+
+                // Ending the session lets the broker's next incarnation register at once.
                 if heartbeat.response.should_shut_down {
                     self.sessions.end(id);
                 }
@@ -328,6 +334,8 @@ impl LeaderState for Controller {
         let image = view.replicated.image();
         let requester =
             || request.client.as_ref().map_or_else(Principal::anonymous, |client| client.principal.clone());
+
+        // `loss_log::log_request` logs who has asked for a change that may destroy records, such as a topic deletion.
         match &request.body {
             ControllerRequestBody::CreateAcls(body) => write(
                 acls::create(image, self.has_authorizer, body, self.random.as_mut()),

@@ -74,6 +74,8 @@ impl Delta {
 
         delta.brokers_changed.extend(before.brokers.diff(&after.brokers).map(|item| *key_of(&item)));
         delta.configs_changed.extend(before.configs.diff(&after.configs).map(|item| key_of(&item).clone()));
+
+        // The configs of a deleted topic do not count as changed, unless a new topic has its name.
         let gone: BTreeSet<_> = delta.topics_deleted.values().cloned().collect();
         delta.configs_changed.retain(|resource| {
             let is_gone = gone.contains(&resource.name) && after.topic_by_name(&resource.name).is_none();
@@ -127,6 +129,8 @@ impl Delta {
             MetadataRecord::DelegationToken(_) | MetadataRecord::RemoveDelegationToken(_) => {
                 self.delegation_tokens_changed = true;
             }
+
+            // A delta does not track these records.
             MetadataRecord::ProducerIds(_)
             | MetadataRecord::NoOp(_)
             | MetadataRecord::ZkMigrationState(_)

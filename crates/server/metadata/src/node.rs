@@ -203,6 +203,9 @@ impl MetadataReplica {
     ) -> Result<Self, Error> {
         let bootstrap = bootstrap::read(&*disk, &settings.metadata_dir)?;
         let dir = log_dir(&settings.metadata_dir);
+
+        // `committed` holds the offset that this replica last knew to be committed. It also records whether the
+        // replica has halted over a conflict with committed records, and must not start again without an operator.
         let mut committed = Committed::read(&disk, &dir)?;
         committed.check_not_halted()?;
 
@@ -424,6 +427,9 @@ impl MetadataReplica {
                     })?;
                     assert_eq!((staged.first_offset, staged.last_offset.next()), (base, end));
                     self.log.write_staged(now)?;
+
+                    // The batch holds Raft control records, which the shard does not replay. One may set
+                    // `kraft.version`.
                     self.shard.skip_to(end);
                     self.sync_kraft_version();
                 }
@@ -503,8 +509,8 @@ impl MetadataReplica {
             self.snapshots.committed(appended.size, appended.timestamp);
         }
 
-        // The broker treats logs of unknown topics as strays, so the first image must include all committed
-        // records.
+        // The broker treats logs of unknown topics as strays, so the first image must include all committed records. A
+        // replica is current if it leads, or has reached the leader's last reported high watermark.
         let is_partial = self.shard.committed_end() < high_watermark.min(self.log.ends().log_end);
         if !self.has_published && (is_partial || !self.is_current()) {
             return;
@@ -650,7 +656,8 @@ fn open_log(
     let files = Files::new(disk.clone(), dir.clone());
     files.remove_leftovers()?;
 
-    // Snapshot retention drives deletion: segments are deleted only below the log start offset.
+    // Snapshot retention drives deletion: segments are deleted only below the log start offset. So the log's own
+    // retention is unlimited (-1).
     let default = LogConfig::default();
     let config = LogConfig {
         segment_bytes: broker
@@ -679,6 +686,7 @@ fn open_log(
     Ok((log, files))
 }
 
+/// Opens the Raft state machine with the `quorum-state` file and the voters and log end that were loaded.
 fn open_quorum(
     settings: &NodeSettings,
     log: &Log,

@@ -88,6 +88,8 @@ impl ReplicatedState for State {
             MetadataRecord::BeginTransaction(_) => {
                 self.transaction = Some((Arc::new(self.image.clone()), stamp.offset));
             }
+
+            // The guard closes the open transaction, so a valid EndTransaction passes on to the last arm.
             MetadataRecord::EndTransaction(_) if self.transaction.take().is_none() => {
                 return refuse("EndTransactionRecord without an open metadata transaction");
             }
@@ -108,6 +110,8 @@ impl ReplicatedState for State {
         }
 
         self.image.replay(stamp, record)?;
+
+        // An unclean election is remembered with its leader epoch.
         if let MetadataRecord::PartitionChange(record) = record {
             self.note_election(record);
         }

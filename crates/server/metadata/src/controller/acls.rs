@@ -22,6 +22,7 @@ use super::topics::{RECORDS_PER_REQUEST_MAX, check_record_count};
 use crate::image::{Image, METADATA_VERSION, acl_of};
 use crate::record_versions::level;
 
+/// Handles CreateAcls. Returns the records and the response. Without an authorizer, every creation fails.
 pub(super) fn create(
     image: &Image,
     has_authorizer: bool,
@@ -65,6 +66,7 @@ pub(super) fn create(
     (records, CreateAclsResponse { results, ..Default::default() })
 }
 
+/// Handles DeleteAcls. Returns the records and the response. Without an authorizer, every filter fails.
 pub(super) fn delete(
     image: &Image,
     has_authorizer: bool,
@@ -109,6 +111,8 @@ pub(super) fn delete(
             filter_results.push(failure(Refusal::invalid_request("The filter has an unknown element.")));
             continue;
         }
+
+        // A MATCH filter also selects prefixed and wildcard ACLs, which have other names, so it must look at all ACLs.
         let candidates = match filter.name.as_ref().filter(|_| filter.pattern != PatternType::Match) {
             Some(name) => {
                 &acls[acls.partition_point(|(acl, _)| acl.name < *name)
@@ -124,7 +128,8 @@ pub(super) fn delete(
             .unzip();
         matches += matched.len();
         ids.extend(matched);
-        // Overlapping filters repeat ACLs in the response, which must stay bounded too.
+        // Overlapping filters repeat ACLs in the response, which must stay bounded too: it may list about ten times as
+        // many ACLs as one request may remove.
         if ids.len().max(matches / 10) > RECORDS_PER_REQUEST_MAX {
             return refuse_all(Refusal::invalid_request(format!(
                 "Cannot remove more than {RECORDS_PER_REQUEST_MAX} acls in a single delete operation."
@@ -152,6 +157,7 @@ fn check_request(has_authorizer: bool, items: usize) -> Result<(), Refusal> {
 
 /// Checks that an ACL may be created: it is specific and complete, and its host is valid at this `metadata.version`.
 pub(super) fn validate(image: &Image, acl: &Acl) -> Result<(), Refusal> {
+    // A host with a slash is an address range in CIDR notation.
     if acl.host.contains('/') {
         if image.feature(METADATA_VERSION) < level::CIDR_ACLS {
             let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";

@@ -17,7 +17,8 @@ use crate::image::{METADATA_VERSION, ResourceType};
 use crate::record_versions::level;
 use crate::state::State;
 
-/// Returns the activation records. `state` is the state at the log end offset.
+/// Returns the activation records. `state` is the state at the log end offset. `min_insync_replicas` is the value for
+/// the cluster-wide config.
 pub(crate) fn records(
     state: &State,
     bootstrap: &[MetadataRecord],
@@ -32,6 +33,7 @@ pub(crate) fn records(
         }));
     }
 
+    // The bootstrap records set `metadata.version`, so level 0 means that no bootstrap has taken effect.
     let is_empty = state.published().feature(METADATA_VERSION) == 0;
     if is_empty {
         let transactional = bootstrap_level(bootstrap, METADATA_VERSION) >= level::METADATA_TRANSACTIONS;
@@ -45,6 +47,7 @@ pub(crate) fn records(
 
         records.extend_from_slice(bootstrap);
         if bootstrap_level(bootstrap, ELIGIBLE_LEADER_REPLICAS) > 0 {
+            // A broker resource with an empty name is the cluster-wide default.
             records.push(MetadataRecord::Config(ConfigRecord {
                 resource_type: ResourceType::Broker.number(),
                 name: MIN_INSYNC_REPLICAS.to_owned(),

@@ -81,6 +81,8 @@ impl Brokers<'_> {
             return Err(ErrorCode::INVALID_REQUEST);
         }
 
+        // There is no record if nothing changes. A record bumps the partition epoch, and sets only the fields that
+        // change.
         let target = Target { isr, recovery, ..Target::of(partition) };
         let record = change(image, topic, index, target, self.defaults);
         let changed = |numbers: &Option<Vec<i32>>, before: &[NodeId]| {
@@ -95,6 +97,8 @@ impl Brokers<'_> {
         if change_record.leader != NO_LEADER_CHANGE && change_record.leader != leader.0 {
             return Err(ErrorCode::NEW_LEADER_ELECTED);
         }
+
+        // A record that names the leader bumps the leader epoch, even if the leader stays the same.
         let bumps = i32::from(change_record.leader != NO_LEADER_CHANGE);
         Ok(response::PartitionData {
             partition_index: index.0,

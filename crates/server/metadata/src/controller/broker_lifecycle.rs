@@ -88,11 +88,15 @@ impl<'a> Brokers<'a> {
         let (epoch, fenced, shutting_down) = match same_incarnation {
             Some(known) => (known.epoch, known.fenced, known.in_controlled_shutdown),
             None => {
+                // A broker proves a clean shutdown by naming its previous epoch. After an unclean one it may have lost
+                // records, so it also leaves the ELRs.
                 let is_clean = known.is_none_or(|known| known.epoch.0 == request.previous_broker_epoch);
                 let has_elr = self.metadata_version() >= level::ELIGIBLE_LEADER_REPLICAS;
                 let change =
                     if is_clean || !has_elr { BrokerEvent::leaving(id) } else { BrokerEvent::unclean(id) };
                 records = self.elect(change);
+
+                // The new broker epoch is the offset of the next metadata record.
                 (BrokerEpoch(self.next_offset.0), true, false)
             }
         };
@@ -103,6 +107,7 @@ impl<'a> Brokers<'a> {
         Ok((records, epoch))
     }
 
+    /// Checks that a broker may register. `known` is the existing registration with the same broker id, if any.
     fn check_registration(
         &self,
         request: &BrokerRegistrationRequest,
@@ -237,6 +242,7 @@ impl<'a> Brokers<'a> {
         let id = NodeId(request.broker_id);
         let broker = self.check_epoch(id, BrokerEpoch(request.broker_epoch))?;
 
+        // A broker has caught up once it has replayed its own registration.
         let registered = self.state.registration_offset(id).unwrap_or(Offset::ZERO);
         let is_caught_up = request.current_metadata_offset >= registered.0;
         let next = self.next_state(broker, request, is_caught_up, sessions);
@@ -253,6 +259,8 @@ impl<'a> Brokers<'a> {
         sessions.set_disk_stall(id, request.disk_stall_ms);
 
         self.change_directories(broker, request, &mut records);
+
+        // All active brokers must reach the offset of the last record so far before this broker may shut down.
         if next == BrokerState::ControlledShutdown {
             sessions.set_controlled_shutdown_offset(id, self.next_offset.plus(records.len() as i64 - 1));
         }

@@ -12,6 +12,7 @@ use security::quota::{CLIENT_ID, IP, QuotaType, USER, parse_address};
 use super::topics::check_record_count;
 use crate::image::{Image, QuotaEntity};
 
+/// Handles AlterClientQuotas. Returns the records and the response.
 pub(super) fn alter(
     image: &Image,
     request: &AlterClientQuotasRequest,
@@ -38,6 +39,7 @@ pub(super) fn alter(
             code_and_message(check_record_count(count).and(checked.map_err(Refusal::invalid_request)));
 
         if error_code.is_none() && !request.validate_only {
+            // An operation that would leave the quota as it is writes no record.
             let changes = entry
                 .ops
                 .iter()
@@ -56,6 +58,8 @@ pub(super) fn alter(
     (records, AlterClientQuotasResponse { entries, ..Default::default() })
 }
 
+/// Checks an entity and the operations on its quotas. `entity` is a sorted list of entity types with their names,
+/// where no name means the default. The error is the message for the client.
 fn validate(image: &Image, entity: &QuotaEntity, ops: &[OpData]) -> Result<(), String> {
     for (kind, name) in entity {
         match (&**kind, name.as_deref()) {

@@ -72,9 +72,12 @@ impl AlterConfigs<'_> {
         for resource in &request.resources {
             let allowed = self.access.check_alter_configs(resource.resource_type, &resource.resource_name);
             results.push(allowed.and_then(|()| {
+                // One unknown operation fails every resource of the request.
                 if !are_operations_valid {
                     return Err(unknown());
                 }
+
+                // A resource that fails takes back the records that it has added.
                 let earlier = records.len();
                 self.change(resource, random, now, &mut records).inspect_err(|_| records.truncate(earlier))
             }));
@@ -142,7 +145,8 @@ impl AlterConfigs<'_> {
         let resource = resource(request.resource_type, &request.resource_name)?;
         let current = self.image.visible_config(&resource);
 
-        // Mirror commands arrive as configs with a reserved prefix: for the cluster, or for one topic.
+        // Mirror commands arrive as configs with a reserved prefix: for the cluster, which is the broker resource with
+        // an empty name, or for one topic.
         let configs = request.configs.iter().map(|config| (&config.name, &config.value));
         if resource == Resource::broker("") {
             for command in mirrors::commands(self.access, configs, reports::mirrors::decode)? {
@@ -201,7 +205,8 @@ impl AlterConfigs<'_> {
     }
 
     /// Validates the resource's resulting configs, and adds records for those that change. `dropped` names the configs
-    /// that an AlterConfigs deletes by omitting them.
+    /// that an AlterConfigs deletes by omitting them. `is_from_mirror` says that the request has mirror commands too.
+    /// Only such a request is allowed to change the configs that a mirror copies from its source.
     fn write(
         &self,
         resource: &Resource,
@@ -338,6 +343,8 @@ impl Operation {
             match (self, entries.iter().position(|old| *old == entry)) {
                 (Self::Append, None) => entries.push(entry),
                 (Self::Subtract, Some(place)) => drop(entries.remove(place)),
+
+                // Appending an entry that is present, or subtracting one that is absent, changes nothing.
                 _ => {}
             }
         }

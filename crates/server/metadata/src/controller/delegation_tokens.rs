@@ -70,6 +70,8 @@ impl Tokens {
             .map(|_| TimerChange::Arm(ControllerTimer::TokenExpiry, now.mono.plus_ms(self.sweep_ms)))
     }
 
+    /// Handles CreateDelegationToken. `version` is the request's version, and `id` becomes the token id. Returns the
+    /// records and the response.
     pub(super) fn create(
         &self,
         image: &Image,
@@ -105,6 +107,8 @@ impl Tokens {
             response.token_requester_principal_name = requester.name;
         }
 
+        // The errors of the request take precedence over those of `key`, which fails if tokens are disabled or the
+        // `metadata.version` is too old.
         response.error_code = match self.key(image) {
             _ if request.renewers.iter().any(|renewer| renewer.principal_type != Principal::USER) => {
                 ErrorCode::INVALID_PRINCIPAL_TYPE
@@ -170,8 +174,8 @@ impl Tokens {
         }
     }
 
-    /// Lets the token with this HMAC expire after `period_ms`, and returns the record and the new expiry. A negative
-    /// period removes the token.
+    /// Lets the token with this HMAC expire after `period_ms`, but no later than its maximum lifetime. Returns the
+    /// record and the new expiry. A negative period removes the token, even if it has expired.
     fn set_period(
         &self,
         image: &Image,

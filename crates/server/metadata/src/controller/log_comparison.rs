@@ -145,11 +145,15 @@ impl LogReports {
         now: MonoTime,
     ) -> Option<ElectionType> {
         let id = (topic.id, index);
+
+        // If the usual rules have a candidate whose log needs no comparison, they apply.
         let candidate = would_be_leader(image, topic, partition, defaults);
         if candidate.is_some_and(|candidate| !self.must_compare(id, partition, candidate)) {
             return Some(ElectionType::KeepLeader);
         }
 
+        // A replica reports its log as durable if the topic fsyncs records before it acknowledges them, or if
+        // transactions on such topics may depend on the partition. The last known ELR holds former members of the ISR.
         let logs = self.logs(image, id, partition);
         let has_durable_member =
             logs.iter().any(|(replica, log)| log.is_durable && partition.last_known_elr.contains(replica));
@@ -157,6 +161,7 @@ impl LogReports {
             return None;
         }
 
+        // A replica that is assigned to the lost directory has no log to report.
         let expected = partition.replicas.iter().filter(|replica| !partition.is_lost(**replica)).count();
         let has_all = logs.len() == expected;
         // Of several equal logs, the first in the assignment wins, which spreads the leaders.

@@ -6,7 +6,8 @@ use protocol::metadata_record::MetadataRecord;
 use super::Client;
 use crate::image::{Image, LeaderRecoveryState, ResourceType};
 
-/// Logs the deletions, unclean elections and changes of topic configs among the records of one request.
+/// Logs the deletions, unclean elections and changes of topic configs among the records of one request. Nothing is
+/// logged for a request without a `client`.
 pub(super) fn log_request(image: &Image, records: &[MetadataRecord], client: Option<&Client>) {
     let Some(Client { principal, id, address }) = client else { return };
     let name_of = |id| image.topic_by_id(TopicId(id)).map(|topic| topic.name.to_string());
@@ -17,6 +18,8 @@ pub(super) fn log_request(image: &Image, records: &[MetadataRecord], client: Opt
     for record in records {
         match record {
             MetadataRecord::RemoveTopic(removal) => deleted.extend(name_of(removal.topic_id)),
+
+            // An unclean election shows as a change that marks the new leader as recovering.
             MetadataRecord::PartitionChange(change)
                 if change.leader_recovery_state == LeaderRecoveryState::Recovering as i8 =>
             {

@@ -168,6 +168,7 @@ pub(super) fn decide(
         (_, found) => found?,
     };
 
+    // A mirror's definition is stored as a config of the cluster, which is the broker resource with an empty name.
     let cluster = Resource::broker("");
     let key = reports::mirrors::key(&name);
     // The upper half of a copied ACL's id is the id of the mirror that owns it.
@@ -198,7 +199,8 @@ pub(super) fn decide(
                 return refuse(format!("{SOURCE_CLUSTER_ID} cannot change. Create another mirror."));
             }
         }
-        // A stopped mirror continues once one of its topics has rejoined.
+        // A stopped mirror accepts only Update, Delete and another stop, until one of its topics has rejoined, which
+        // clears that topic's `stop`.
         _ if mirror.state == State::Stopped
             && image.mirror_topics(&name).all(|(_, topic)| topic.stop.is_some())
             && !matches!(command, MirrorCommand::Delete | MirrorCommand::SetState(State::Stopped)) =>
@@ -207,6 +209,8 @@ pub(super) fn decide(
         }
         MirrorCommand::Start(patterns) => {
             Patterns::parse("topics", &patterns).or_else(|error| refuse(error.to_string()))?;
+
+            // `started` is `None` if the mirror's topics are not restricted by such patterns, and then stays so.
             mirror.started = mirror.started.map(|started| format!("{started},{patterns}"));
         }
         MirrorCommand::SetState(state) => {
@@ -241,6 +245,8 @@ pub(super) fn decide(
             }
             return Ok(());
         }
+
+        // No other command is valid.
         _ => return Err(reserved()),
     }
 

@@ -112,6 +112,9 @@ pub(crate) fn reassign_directory(
     let has_elr = image.feature(ELIGIBLE_LEADER_REPLICAS) > 0;
     let election = Election { reports, ..Election::of(image, topic, change, has_elr, defaults) };
     let is_candidate = partition.elr.contains(&replica) || partition.last_known_elr.contains(&replica);
+
+    // An election runs only if the move can matter: the replica goes offline, the partition has no leader, or the
+    // replica is in the ELR or the last known ELR.
     let elects = change.affects(&partition) || partition.leader == NodeId::NONE || is_candidate;
     let record = if elects { election.run(topic.id, index, &partition) } else { None };
 
@@ -327,6 +330,7 @@ impl<'a> Election<'a> {
         partition: &Partition,
         mut target: Target,
     ) -> Option<PartitionChangeRecord> {
+        // `min_insync_replicas` is `None` if ELR is disabled.
         target.complete_reassignment(self.min_insync_replicas.unwrap_or(1));
         let Target { replicas, adding, removing, isr, recovery, .. } = &target;
         let (mut elr, mut last_known) = self.eligible(partition, isr);
@@ -334,6 +338,8 @@ impl<'a> Election<'a> {
         let mut record =
             PartitionChangeRecord { partition_id: index.0, topic_id: topic.0, ..Default::default() };
 
+        // A leaderless partition stays so while the candidate may have lost records and the logs must be compared
+        // first.
         let leader = self.leader(partition, &target, &elr);
         let must_wait = match (self.reports, leader.replica()) {
             (Some(reports), Some(candidate)) if partition.leader == NodeId::NONE => {
@@ -366,6 +372,8 @@ impl<'a> Election<'a> {
             elr.retain(|eligible| is_clean && *eligible != id);
             last_known.clear();
         }
+
+        // The ISR may become empty only with ELR. The outgoing leader then goes to the front of the last known ELR.
         let may_be_empty = self.min_insync_replicas.is_some();
         if resets_isr {
             record.isr = Some(vec![id.0]);
@@ -425,6 +433,8 @@ impl<'a> Election<'a> {
     /// Chooses the leader by the rules at the top of this file.
     fn leader(&self, partition: &Partition, target: &Target, elr: &[NodeId]) -> Leader {
         let Target { replicas, isr, election_type, .. } = target;
+
+        // The comparison of the logs has already chosen this replica.
         if let ElectionType::BestLog(id) = election_type {
             return Leader::Unclean(*id);
         }
@@ -440,6 +450,7 @@ impl<'a> Election<'a> {
             return Leader::Clean(*id);
         }
 
+        // Rule 4. `min_insync_replicas` is set only if ELR is enabled.
         if self.min_insync_replicas.is_some()
             && isr.is_empty()
             && elr.is_empty()
@@ -450,6 +461,7 @@ impl<'a> Election<'a> {
             return Leader::Unclean(*last);
         }
 
+        // Rule 5. A lost replica leads only if the election's own type is `Unclean`, or if all replicas are lost.
         let allows_unclean = self.unclean || *election_type == ElectionType::Unclean;
         let lost = || {
             let allows_lost =

@@ -148,6 +148,7 @@ fn cancel(
     target.replicas.retain(|id| !added.contains(id));
     target.isr.retain(|id| !added.contains(id));
 
+    // If only added replicas were in sync, no original replica is known to have all committed records.
     if target.isr.is_empty() {
         if !may_elect_uncleanly(image, topic, defaults) {
             return Err(Refusal::new(

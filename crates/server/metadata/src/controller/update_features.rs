@@ -54,6 +54,7 @@ impl UpdateFeatures<'_> {
         let mut records = Vec::new();
         let mut outcome = Ok(());
         for update in &request.feature_updates {
+            // Version 0 has only the flag `allow_downgrade`. Later versions name the upgrade type.
             let kind = match (api_version, update.allow_downgrade) {
                 (0, true) => SAFE_DOWNGRADE,
                 (0, false) => UPGRADE,
@@ -92,6 +93,7 @@ impl UpdateFeatures<'_> {
     }
 
     /// Validates the change of one feature to the level `to`, and returns its records. `kind` is the upgrade type.
+    /// `levels` holds the levels of all features after the whole request.
     fn update(
         &self,
         feature: &str,
@@ -131,6 +133,8 @@ impl UpdateFeatures<'_> {
         if feature == KRAFT_VERSION && to < from {
             return refuse("Can't downgrade the version of this feature.".to_owned());
         }
+
+        // Raft writes `kraft.version` as a control record, so there is no metadata record for it.
         if feature == KRAFT_VERSION {
             return Ok(Vec::new());
         }

@@ -46,6 +46,7 @@ pub fn format_empty(
     now: WallTime,
     random: &mut dyn Random,
 ) -> Result<Vec<String>, Error> {
+    // A new cluster is created only if every directory is empty.
     let formatted = dirs.iter().find_map(|dir| dir.meta().cloned());
     if formatted.is_none() && !all_empty(dirs)? {
         return Ok(Vec::new());
@@ -56,6 +57,8 @@ pub fn format_empty(
         Some(id) => id,
         None => draw_id(random).to_string(),
     };
+
+    // No feature or release version is requested, so the default levels apply.
     let levels = effective_levels(&Default::default(), None, &InitialVoters::Unknown)?;
 
     let mut paths = Vec::new();

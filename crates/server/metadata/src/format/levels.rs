@@ -32,6 +32,8 @@ pub fn effective_levels(
     voters: &InitialVoters,
 ) -> Result<Levels, Error> {
     let metadata_version = metadata_version(requested, release_version)?;
+
+    // The quorum is dynamic unless its voters come from `controller.quorum.voters`.
     let dynamic = *voters != InitialVoters::Configured;
     let kraft_version = kraft_version(requested.get(KRAFT_VERSION).copied(), dynamic)?;
 

@@ -51,10 +51,12 @@ impl Image {
         Ok(())
     }
 
+    /// Applies one record to the image. The error says how the record is inconsistent with the image.
     fn apply(&mut self, record: &MetadataRecord) -> Outcome {
         match record {
             MetadataRecord::RegisterBroker(record) => self.register_broker(record),
             MetadataRecord::UnregisterBroker(record) => {
+                // The lookup fails unless the broker is registered with this epoch.
                 self.broker_of(record.broker_id, record.broker_epoch)?;
                 self.brokers.remove(&NodeId(record.broker_id));
             }
@@ -81,6 +83,8 @@ impl Image {
                     crate::features::check_level(name, record.feature_level)
                         .map_err(|error| error.to_string())?;
                 }
+
+                // Level 0 means that the feature is disabled, and is not stored.
                 match record.feature_level {
                     0 => self.features.remove(name),
                     level => self.features.insert(name.into(), level),
@@ -111,6 +115,8 @@ impl Image {
             MetadataRecord::RemoveDelegationToken(record) => {
                 self.delegation_tokens.remove(record.token_id.as_str());
             }
+
+            // These records do not change the image. `State` handles metadata transactions.
             MetadataRecord::NoOp(_)
             | MetadataRecord::ZkMigrationState(_)
             | MetadataRecord::BeginTransaction(_)
@@ -397,6 +403,8 @@ impl Partition {
             self.leader = NodeId(record.leader);
             self.leader_epoch = LeaderEpoch(self.leader_epoch.0 + 1);
         }
+
+        // -1 means that the recovery state does not change.
         if record.leader_recovery_state != -1 {
             self.leader_recovery_state = recovery_state(record.leader_recovery_state)?;
         }

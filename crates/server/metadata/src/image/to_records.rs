@@ -40,6 +40,8 @@ impl Image {
         }
         self.write_configs(&mut emit);
         self.write_quotas(&mut emit);
+
+        // The image does not keep which broker got the last block of ids, so the broker id and epoch are -1.
         if let Some(next) = self.next_producer_id {
             emit(MetadataRecord::ProducerIds(ProducerIdsRecord {
                 broker_id: -1,

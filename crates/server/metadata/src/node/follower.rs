@@ -91,7 +91,12 @@ impl MetadataReplica {
             }
         };
 
+        // A probe is a Fetch that checks whether the leader has a batch that was committed here. If this is its
+        // response, the content is checked and removed.
         self.committed.check_probe(number, &mut reply)?;
+
+        // If the leader's log diverges below the high watermark, the replica halts durably, so that a restart fails
+        // too.
         let diverges = matches!(reply.content, Payload::Diverges { .. });
         self.quorum.on_response(number, reply, now, &mut effects).map_err(|error| {
             if diverges {

@@ -154,11 +154,14 @@ impl MetadataReplica {
         if let Some(redirect) =
             log_range.divergence(offset, last_epoch, |epoch| reader.end_offset_for_epoch(epoch))
         {
+            // The fetch is reported without an offset, because the replica's log is not known to match this one.
             self.record_fetch(request, None, now)?;
             return Ok(redirect);
         }
 
         let max_bytes = request.max_bytes.min(usize::try_from(self.settings.fetch_max_bytes).unwrap_or(0));
+
+        // `true` returns the first batch even if it exceeds `max_bytes`.
         let read = self.log.reader().read(offset, ends.log_end, max_bytes, true);
         let bytes = match read {
             Ok(read) => read.records.as_ref().map_or_else(|| Ok(Default::default()), Piece::to_bytes),

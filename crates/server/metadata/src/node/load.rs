@@ -73,6 +73,8 @@ pub(super) fn load(
 
     if let Some(latest) = loaded.snapshots.last().copied() {
         loaded.load_snapshot(latest.id, log, files)?;
+
+        // The snapshot supersedes a log that ends before it or diverges from it.
         if is_superseded(log, latest.id) {
             log.truncate_fully_and_start_at(latest.id.end_offset, now)?;
         }
@@ -150,6 +152,7 @@ impl Loaded {
                 }
             }
             Content::Data(records) => {
+                // `bootstrap` holds the records of the bootstrap snapshot, until the first data batch takes them here.
                 let bootstrap = std::mem::take(&mut self.bootstrap);
                 // A log that does not begin with the bootstrap records was written by a release that applied the
                 // bootstrap snapshot without appending it.
@@ -184,6 +187,7 @@ fn read_batches(
     let reader = log.reader();
     let mut from = offsets.start;
     while from < offsets.end {
+        // `true` returns the first batch even if it exceeds `READ_BYTES`.
         let read = reader.read(from, offsets.end, READ_BYTES, true).map_err(|error| match error {
             ReadError::Storage(error) => Error::Storage(error),
             other => Error::Refused(format!("{}: {other}", log.dir().display())),

@@ -221,6 +221,8 @@ impl StoredMetadata {
         let (mut log, loaded, mut committed) = self.load(&self.disk, &staging, now)?;
         committed.set(committed.offset().min(log.ends().log_end))?;
 
+        // The new epoch is far above any that the source has seen, so that every other replica detects where its log
+        // diverges. Without a readable `quorum-state` file, the log's last epoch counts.
         let state = source.files().read_state();
         let seen = state.ok().flatten().map_or(loaded.last_epoch, |state| state.leader_epoch);
         let epoch = LeaderEpoch(seen.max(loaded.last_epoch).0.saturating_add(EPOCH_GAP));
@@ -245,6 +247,8 @@ impl StoredMetadata {
 
         committed.sync()?;
         log.close(now)?;
+
+        // The previous log is kept as a `-stray` folder.
         let previous = self.quarantine(now)?;
         rename_dir(&*self.disk, &staging, &log_dir(&self.metadata_dir))?;
         Ok(previous)

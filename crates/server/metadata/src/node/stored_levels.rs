@@ -50,7 +50,8 @@ pub fn check_stored_levels(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), Unsup
     levels.iter().try_for_each(|(name, level)| check_level(name, *level))
 }
 
-/// Collects the levels of a file's batches from offset `from` on, as far as they can be read.
+/// Collects the levels of a file's batches from offset `from` on, as far as they can be read. Returns `None` if an I/O
+/// error or a damaged batch ends the scan early.
 fn scan(disk: &dyn Disk, path: &Path, from: Offset, levels: &mut BTreeMap<String, i16>) -> Option<()> {
     let file = disk.open(path, OpenMode::Read).ok()?;
     let size = file.len().ok()?;

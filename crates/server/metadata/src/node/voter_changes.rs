@@ -73,6 +73,9 @@ impl MetadataReplica {
             ControllerRequestBody::UpdateVoter(body) => {
                 (Change::from_update(body, cluster_id), update_voter_response)
             }
+
+            // An upgrade of `kraft.version` passes here twice. The first time it goes to Raft. Once Raft has done its
+            // part, the request is submitted again, is found in `pending_upgrades`, and goes to the controller.
             ControllerRequestBody::UpdateFeatures(body)
                 if self.pending_upgrades.remove(&id).is_none() && self.is_upgrade(body) =>
             {
@@ -84,6 +87,7 @@ impl MetadataReplica {
                     request.api_version,
                 );
                 if checked.error_code != ErrorCode::NONE {
+                    // The controller repeats the check, and replies with the error.
                     return Ok(Some(request));
                 }
                 self.pending_upgrades.insert(id, request.clone());

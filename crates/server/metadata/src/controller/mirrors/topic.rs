@@ -214,9 +214,13 @@ impl<'a> TopicDraft<'a> {
         self.mirror = Some(mirror);
     }
 
-    /// Moves the topic from `state` to the state that `action` leads to, and fences the operations of the old state.
+    /// Moves the topic from `state` to the state that `action` leads to. The operations of the old state are fenced by
+    /// a bump of each leader epoch. The first matching arm applies, and an arm that returns `Ok` ignores an action
+    /// that has nothing to do.
     fn act(&mut self, state: State, action: Action) -> Result<(), Refusal> {
         use State::{Mirroring, Paused, Promoting, Stopped, Stopping, Truncating};
+
+        // `stop` records how the topic stopped mirroring: planned by a promotion, or unplanned by a failover.
         let mut stop = self.mirror.as_ref().and_then(|mirror| mirror.stop.clone());
 
         let next = match (state, action) {
@@ -243,6 +247,8 @@ impl<'a> TopicDraft<'a> {
             (_, Action::Rejoin) => return Ok(()),
             (Stopping | Stopped, _) => return refuse("It has stopped mirroring."),
             (_, Action::Failover) | (Promoting, Action::Complete) => {
+                // The source may go on writing. So the leader epochs jump far ahead, and the producer ids that the
+                // source may have issued are never issued here.
                 let stop = stop.insert(Stop::default());
                 stop.is_planned = action == Action::Complete;
                 stop.leader_epoch = self.raise_epochs(self.highest_epoch(), STOP_EPOCH_MARGIN)?;
@@ -269,6 +275,8 @@ impl<'a> TopicDraft<'a> {
             (_, Action::Pause) => Paused,
             (Paused, Action::Promote) => return refuse("It is paused. Resume it first."),
             (_, Action::Promote) => Promoting,
+
+            // The remaining case is `Complete` in a state that has no work to complete.
             _ => return Err(reserved()),
         };
 
@@ -280,6 +288,8 @@ impl<'a> TopicDraft<'a> {
         mirror.state = next;
         mirror.version += 1;
         mirror.stop = stop;
+
+        // When `truncation` changes, readers of the topic discard what they have replayed.
         if state == Truncating || next == Truncating {
             mirror.truncation = Some(mirror.version);
         }
@@ -334,16 +344,22 @@ fn resume(stored: &mut PartitionMirror, truncate: bool, accept_loss: bool) {
     }
 }
 
-/// Applies a change that a partition's leader reports.
+/// Applies a change that a partition's leader reports. `stored.begin` is the offset from which records are wanted, and
+/// a `Lost` range holds offsets that the source deleted before they were copied.
 fn change_partition(stored: &mut PartitionMirror, change: PartitionChange) -> Result<(), Refusal> {
     match change {
         PartitionChange::Begin(offset @ 0..) => {
             stored.begin = offset;
+
+            // `position(0)` is the end of the last lost range, or `begin` if that is higher. So `keeps_records` is
+            // cleared once `begin` has passed all lost ranges.
             stored.keeps_records &= offset < stored.position(0);
         }
         // A leader repeats a command whose response it has missed.
         PartitionChange::Lost(range)
             if stored.lost.last().is_some_and(|last| last.start <= range.start && last.end == range.end) => {}
+
+        // Offsets below `begin` were not wanted, so they are only counted as skipped.
         PartitionChange::Lost(range)
             if (0..range.end).contains(&range.start) && range.end <= stored.begin =>
         {
@@ -374,6 +390,8 @@ fn change_partition(stored: &mut PartitionMirror, change: PartitionChange) -> Re
             stored.last_epoch = last_epoch;
             stored.aborted_from = aborted_from;
         }
+
+        // The change has a negative offset or an empty range.
         _ => return Err(reserved()),
     }
     Ok(())

@@ -121,6 +121,8 @@ impl CreateTopics<'_> {
     ) -> Result<CreatedTopic, Refusal> {
         let configs = topic.configs.iter().map(|config| (&config.name, &config.value));
         let commands = mirrors::commands(self.access, configs, reports::mirrors::decode)?;
+
+        // A mirror may replace a topic that it has reserved. The name then exists already, so it is not checked.
         let replaced = mirrors::replaced_topic(self.image, &topic.name, &commands);
         if replaced.is_none() {
             self.check_name(&topic.name)?;
@@ -154,6 +156,7 @@ impl CreateTopics<'_> {
             partitions = draft.partitions;
         }
 
+        // The partitions count against the client's mutation quota, which may refuse them.
         self.access.admit_mutations(partitions.len())?;
         if id.is_some() {
             // A deleted topic may have had this id, and a node that finds a lower partition epoch in a snapshot halts.
@@ -183,7 +186,8 @@ impl CreateTopics<'_> {
             MetadataRecord::Partition(partition.to_record(id.0, *index, metadata_version))
         }));
 
-        // The producer ids that a restored topic has used must not be allocated again.
+        // The producer ids that a restored topic has used must not be allocated again. The record that skips them
+        // gives them to no broker, so its broker id and epoch are -1.
         let reserved = |record: &MetadataRecord| match record {
             MetadataRecord::ProducerIds(record) => Some(record.next_producer_id),
             _ => None,
@@ -324,6 +328,7 @@ impl CreateTopics<'_> {
         partitions.collect()
     }
 
+    /// Validates a manual replica assignment, and returns its partitions by index.
     fn assigned_partitions(&self, topic: &CreatableTopic) -> Result<BTreeMap<i32, Partition>, Refusal> {
         let given = |what: &str| {
             let message =
@@ -374,6 +379,8 @@ impl CreateTopics<'_> {
         }
     }
 
+    /// Returns the result for a topic that can be created. A client that is not allowed to describe the topic's
+    /// configs gets neither those nor the partition count and replication factor.
     fn success(
         &self,
         topic: &CreatableTopic,

@@ -59,6 +59,7 @@ impl CreatePartitions<'_> {
         (if request.validate_only { Vec::new() } else { records }, response)
     }
 
+    /// Validates the request for one topic, and adds the records of its new partitions.
     fn add_partitions(
         &mut self,
         request: &CreatePartitionsTopic,
@@ -69,6 +70,9 @@ impl CreatePartitions<'_> {
             .topic_by_name(&request.name)
             .ok_or(Refusal { code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message: None })?;
         let additional = additional(topic, request)?;
+
+        // A mirror topic is read-only until it has stopped. It may only grow to the partition count of its source, and
+        // not while it is stopping, which is when `stop` is set.
         if let Some(mirror) = self.image.topic_mirror(&topic.name)
             && mirror.state != reports::mirrors::State::Stopped
             && (mirror.stop.is_some() || mirror.source_partitions != request.count)
@@ -84,6 +88,7 @@ impl CreatePartitions<'_> {
             None => self.placed(additional, factor)?,
         };
 
+        // The partitions count against the client's mutation quota, which may refuse them.
         self.access.admit_mutations(partitions.len())?;
         let metadata_version = self.image.feature(METADATA_VERSION);
         records.extend(partitions.iter().zip(first..).map(|(partition, index)| {

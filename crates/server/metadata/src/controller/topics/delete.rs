@@ -45,6 +45,8 @@ impl DeleteTopics<'_> {
         }
 
         let results = &mut response.responses;
+
+        // Each of these steps adds the topics that it refuses to `results`.
         let mut requested = collect_topics(request, results);
         let mut to_delete = self.find_ids(&requested, results);
         self.find_names(&mut requested, &mut to_delete, results);
@@ -54,6 +56,7 @@ impl DeleteTopics<'_> {
 
         let mut records = Vec::new();
         for (id, name) in &to_delete {
+            // The deleted partitions count against the client's mutation quota, which may refuse them.
             let partitions = self.image.topic_by_id(*id).map_or(0, |topic| topic.partitions.len());
             if let Err(refusal) = self.access.admit_mutations(partitions) {
                 results.push(failure(Some(name), *id, refusal));
