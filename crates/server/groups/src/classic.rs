@@ -71,7 +71,8 @@ pub struct ClassicGroups {
 const REMOVED_RETENTION_MS: i64 = 600_000;
 
 impl ClassicGroups {
-    /// Handles a JoinGroup. A request without a member id creates the group if it does not exist.
+    /// Handles a JoinGroup. A request without a member id creates the group if it does not exist. `ticket` identifies
+    /// the request if its response is deferred.
     pub(crate) fn join(
         &mut self,
         context: &Context<'_>,
@@ -81,6 +82,7 @@ impl ClassicGroups {
         let record = context.groups.classic.get(request.group_id.as_str());
         let mut decision = Decision::nothing();
 
+        // A group that is not in memory is either Empty, with only its stored record, or does not exist.
         if !self.groups.contains_key(request.group_id.as_str()) {
             let id: GroupId = request.group_id.as_str().into();
             let group = match record {

@@ -130,6 +130,8 @@ impl LeaderState for GroupCoordinator {
             return Decision { in_transaction: InTransaction::End(marker), ..Decision::reply(Reply::Done) };
         }
 
+        // During an online migration, a consumer group also serves the requests of the classic protocol. The guarded
+        // arms route those requests.
         self.with_context(&view, now, &client, |classic, transient_state, context| match body {
             GroupRequest::JoinGroup(request)
                 if context
@@ -162,6 +164,8 @@ impl LeaderState for GroupCoordinator {
                 consumer::heartbeat(classic, transient_state, context, request)
             }
             GroupRequest::RestrictedHeartbeat(request, filter) => {
+                // The client may describe only the topics that pass `filter`. If its heartbeat schedules a resolution
+                // of regular expressions, the filter is kept for that resolution.
                 let decision = consumer::heartbeat(classic, transient_state, context, request);
                 for timer in &decision.timers {
                     if let TimerChange::Arm(Timer::Consumer(group, ConsumerTimer::Resolve), _) = timer {
@@ -174,11 +178,15 @@ impl LeaderState for GroupCoordinator {
             GroupRequest::StreamsGroupHeartbeat(request) => {
                 streams::heartbeat(classic, transient_state, context, &request)
             }
+
+            // The last argument is the producer of a transactional commit.
             GroupRequest::OffsetCommit(request) => offsets::commit::commit(classic, context, &request, None),
             GroupRequest::TxnOffsetCommit(producer, request) => {
                 offsets::commit::commit(classic, context, &request, Some(producer))
             }
             GroupRequest::OffsetFetch(request) => {
+                // `true` stands for `RequireStable`. Only an OffsetFetch with that flag passes through the state
+                // machine.
                 let response = offsets::fetch::fetch(context.groups, &request, true);
                 Decision::reply(Reply::OffsetFetch(response))
             }

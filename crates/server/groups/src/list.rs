@@ -76,6 +76,7 @@ pub fn list(
     groups: &Groups,
     request: &ListGroupsRequest,
 ) -> Vec<ListedGroup> {
+    // A classic group that is not in memory has no members.
     let classic = groups.classic.iter().map(|(id, record)| {
         let (state, protocol_type) = match coordinator.classic.get(id) {
             Some(group) => (group.committed_state(record), group.protocol_type().unwrap_or_default()),
@@ -107,6 +108,8 @@ pub fn list(
             group_type: group_type.name().to_owned(),
         })
         .collect();
+
+    // Apache Kafka lists the groups in the order of its `TimelineHashMap`.
     listed.sort_by_cached_key(|group| timeline_position(&group.group_id));
     listed
 }

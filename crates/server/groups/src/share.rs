@@ -137,11 +137,13 @@ pub(crate) fn decide(
     id: &str,
     operation: ShareGroupRequest,
 ) -> Decision {
+    // Only a joining heartbeat (epoch 0) and an offset reset create a missing group.
     let may_create = match &operation {
         ShareGroupRequest::Heartbeat(request) => request.member_epoch == 0,
         other => matches!(other, ShareGroupRequest::BeginReset(_)),
     };
 
+    // The draft is a copy of the group, which collects the records and timers of the decision.
     let decided = find(context, id, may_create).and_then(|mut draft| {
         let mut reply = ShareReply::default();
         match operation {

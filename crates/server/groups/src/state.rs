@@ -116,6 +116,7 @@ impl ReplicatedState for Groups {
         match record {
             // Key version 0 has the same fields as version 1, and names the same offset.
             GroupRecord::LegacyOffsetCommit(key, Some(value)) => {
+                // The first offset of an unknown group creates a simple classic group, which is one without members.
                 if self.offsets.replay_legacy(stamp, key, value) {
                     self.create_simple_group(&key.group);
                 }
@@ -129,14 +130,17 @@ impl ReplicatedState for Groups {
             }
             GroupRecord::GroupMetadata(key, Some(value)) => {
                 self.classic.insert(key.group.as_str().into(), Arc::new(value.as_ref().clone()));
+
+                // Any share or streams group with the same id is dropped.
                 self.forget_shadowed(&key.group);
             }
             GroupRecord::GroupMetadata(key, None) => {
                 self.classic.remove(key.group.as_str());
             }
             record => {
-                // After compaction a group's offsets may precede its own records, and have created a simple
-                // classic group.
+                // Each `replay` ignores the records of other group types, and returns the id of a group that it has
+                // created. After compaction a group's offsets may precede its own records, and have created a simple
+                // classic group, which the new group replaces.
                 if let Some(id) = ConsumerGroup::replay(&mut self.consumer, record) {
                     self.classic.remove(id);
                     self.forget_shadowed(id);

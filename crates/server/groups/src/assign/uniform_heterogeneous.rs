@@ -109,6 +109,7 @@ impl<'a> AssignmentBuilder<'a> {
             return false;
         }
 
+        // For each member, the partitions of this topic that it owns.
         let mut owned = vec![Vec::new(); self.group.subscribers.len()];
         for (partition, owner) in self.owners[topic].iter().enumerate() {
             if let Some(owner) = owner {
@@ -116,6 +117,7 @@ impl<'a> AssignmentBuilder<'a> {
             }
         }
 
+        // Each donor is its load and its position in `subscribers`, so the most loaded one is popped first.
         let mut donors: BinaryHeap<(usize, usize)> = subscribers
             .iter()
             .enumerate()
@@ -129,6 +131,8 @@ impl<'a> AssignmentBuilder<'a> {
             // A member with no partition of this topic left drops out.
             let Some(partition) = owned[donor].pop() else { continue };
             let receiver = receivers.least_loaded(&self.loads);
+
+            // A move evens out the loads only if they differ by at least two.
             if max_load <= self.loads[receiver] + 1 {
                 break;
             }

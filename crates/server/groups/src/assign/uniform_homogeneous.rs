@@ -3,9 +3,14 @@
 
 use super::{Group, Partition};
 
+/// Returns the partitions of each subscriber, in the order of `group.subscribers`. The group must have a subscriber,
+/// and all subscribers must have the same topics.
 pub(super) fn assign(group: &Group<'_>) -> Vec<Vec<Partition>> {
     let topics = group.subscribers[0].subscribed_topics;
     let count = group.subscribers.len();
+
+    // `group.topics` holds the partition count of each topic. Each member gets `min_quota` partitions, and
+    // `extra_partitions` members get one more.
     let total: usize = topics.iter().map(|topic| group.topics[*topic].max(0) as usize).sum();
     let min_quota = total / count;
     let mut extra_partitions = total % count;

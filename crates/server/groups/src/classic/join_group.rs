@@ -135,7 +135,8 @@ impl GroupUpdate<'_> {
         None
     }
 
-    /// Handles a restarted static member: the member gets a new member id, and the old id is fenced.
+    /// Handles a restarted static member: the member gets the new member id `id`, and `old_id` is fenced. Returns
+    /// `None` if the group must rebalance, which defers the response until the join phase ends.
     fn replace_static_member(
         &mut self,
         old_id: &MemberId,
@@ -148,6 +149,8 @@ impl GroupUpdate<'_> {
         let group = &mut *self.group;
         let old_leader = group.leader.clone();
         let mut new = Member::new(id.clone(), self.context.client, request);
+
+        // Only a member that has yet to complete its first join phase counts as new.
         new.is_new = false;
         if let Some(old) = group.members.replace(old_id, new) {
             self.out.cancel(ClassicTimer::Session(old.id.clone()));

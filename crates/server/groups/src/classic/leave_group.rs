@@ -18,6 +18,7 @@ impl GroupUpdate<'_> {
         responses
     }
 
+    /// Removes one member that a LeaveGroup names, and returns that member's entry of the response.
     fn leave_one(&mut self, leaving: MemberIdentity) -> MemberResponse {
         let (id, instance) = (leaving.member_id.as_str(), leaving.group_instance_id.as_deref());
         let group = &*self.group;
@@ -28,6 +29,8 @@ impl GroupUpdate<'_> {
                 .by_instance(instance)
                 .map(|member| member.id.clone())
                 .ok_or(ErrorCode::UNKNOWN_MEMBER_ID),
+
+            // A pending member got its id with MEMBER_ID_REQUIRED, and has not joined with that id yet.
             _ if group.pending_members.contains(id) => Ok(id.into()),
             _ => group.member(id, instance).map(|member| member.id.clone()),
         };
@@ -36,6 +39,8 @@ impl GroupUpdate<'_> {
             Ok(id) => {
                 let reason = leaving.reason.as_deref().unwrap_or("not provided");
                 tracing::info!(group = %self.group.id, member = %id, reason, "a member leaves a classic group");
+
+                // The error code is for the member's own pending JoinGroup or SyncGroup, not for this request.
                 self.remove(&id, ErrorCode::UNKNOWN_MEMBER_ID);
                 ErrorCode::NONE
             }

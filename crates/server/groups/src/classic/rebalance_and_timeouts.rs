@@ -144,11 +144,14 @@ impl GroupUpdate<'_> {
         };
         tracing::info!(group = %group.id, generation = group.generation, members = group.members.len(), "all members of a classic group have joined");
 
+        // The response is a template, whose empty member id is filled in below. Only the leader gets the member list.
         let response = group.join_response("");
         let mut member_list = group.member_list();
         for (member, join) in group.members.take_joins() {
             member.is_new = false;
             self.out.reset_session_timeout(member);
+
+            // A member without a pending JoinGroup has no request to answer.
             let Some(join) = join else { continue };
             let is_leader = group.leader.as_ref() == Some(&member.id);
             let members = if is_leader { std::mem::take(&mut member_list) } else { Vec::new() };

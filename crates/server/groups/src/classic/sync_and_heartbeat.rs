@@ -28,6 +28,8 @@ impl GroupUpdate<'_> {
         if request.generation_id != group.generation {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
+
+        // The request may omit the protocol type and name. An omitted value does not count as different.
         if differ(&request.protocol_type, &group.protocol_type)
             || differ(&request.protocol_name, &group.protocol)
         {
@@ -42,6 +44,7 @@ impl GroupUpdate<'_> {
             self.out.cancel(ClassicTimer::Sync);
         }
 
+        // A Stable group has its assignment already. Otherwise the request waits for the leader's SyncGroup.
         if matches!(group.state, State::Stable { .. }) {
             let assignment = group.members.get(&id).map(|member| member.assignment.clone());
             return Ok(Some(group.sync_response(assignment.unwrap_or_default())));

@@ -187,7 +187,8 @@ fn joined_metadata(
 }
 
 impl GroupUpdate<'_> {
-    /// Handles a classic member's JoinGroup like a full heartbeat of the consumer protocol.
+    /// Handles a classic member's JoinGroup like a full heartbeat of the consumer protocol. `classic` receives the
+    /// group if this join downgrades it.
     fn join(
         &mut self,
         classic: &mut ClassicGroups,
@@ -207,6 +208,8 @@ impl GroupUpdate<'_> {
             return Err(JoinRefusal { code: ErrorCode::MEMBER_ID_REQUIRED, member_id: id.to_string() });
         }
 
+        // A static member that sends no member id has restarted, and replaces the member with its instance id. One
+        // that sends a member id must be an existing member.
         let replaced = instance_id.and_then(|instance_id| self.group.static_member(instance_id));
         let replaced = replaced.map(|(id, member)| (id.clone(), member.clone()));
         match &replaced {
@@ -227,6 +230,9 @@ impl GroupUpdate<'_> {
         });
 
         let before = self.member(&id);
+
+        // The subscription is embedded in the metadata of the first protocol. `supports` has ensured that there is
+        // one.
         let embedded = &request.protocols[0].metadata;
         let subscription =
             embedded_protocol::subscription(embedded).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
@@ -253,6 +259,7 @@ impl GroupUpdate<'_> {
 
         let member = self.member(&id);
         if downgrades {
+            // The empty list means that no member leaves in this downgrade.
             self.downgrade(classic, &[], must_rebalance);
         } else {
             self.mark_rejoined(&id);

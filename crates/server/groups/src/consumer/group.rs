@@ -114,6 +114,7 @@ impl ConsumerGroup {
                 self.members.remove(key.member_id.as_str());
             }
             GroupRecord::ConsumerGroupTargetAssignmentMetadata(_, value) => {
+                // A tombstone resets the epoch to -1, for no target assignment, and the time to 0, for unknown.
                 self.assignment_epoch = value.as_ref().map_or(-1, |value| value.assignment_epoch);
                 self.assignment_time_ms = value.as_ref().map_or(0, |value| value.assignment_timestamp);
             }
@@ -127,6 +128,7 @@ impl ConsumerGroup {
                 self.member_mut(&key.member_id).replay(value);
             }
             GroupRecord::ConsumerGroupCurrentMemberAssignment(key, None) => {
+                // This tombstone clears the member's assignment. The member stays until its metadata tombstone.
                 if let Some(member) = self.members.get_mut(key.member_id.as_str()) {
                     let metadata = member.metadata.clone();
                     let gone = Member {
@@ -145,6 +147,8 @@ impl ConsumerGroup {
             GroupRecord::ConsumerGroupRegularExpression(key, None) => {
                 self.expressions.remove(key.regular_expression.as_str());
             }
+
+            // The caller handles the group's own tombstone, and passes no records of other group types.
             _ => {}
         }
     }

@@ -66,6 +66,7 @@ pub(crate) fn check(
     require(!request.instance_id.as_deref().is_some_and(is_blank), "InstanceId can't be empty.")?;
     require(!request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty.")?;
 
+    // Epoch 0 means that the member joins or rejoins. A timeout of -1 means that the request omits it.
     if epoch == 0 {
         require(request.rebalance_timeout_ms != -1, "RebalanceTimeoutMs must be provided in first request.")?;
         let has_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
@@ -143,6 +144,8 @@ fn join_or_heartbeat(
     }
 
     let is_classic = context.groups.classic.contains_key(name);
+
+    // `records` are those that convert a classic group. A new group has none.
     let (group, records) = match is_classic {
         true if joins => migration::upgrade(classic, context, name)?,
         _ if context.groups.type_of(name).is_some() => {
@@ -189,6 +192,8 @@ impl GroupUpdate<'_> {
 
         let member = self.member(&id);
 
+        // A full request sets all the fields that a heartbeat may omit, where -1 is an omitted timeout. The assignment
+        // is sent in response to a full request or a join (epoch 0), and whenever it has changed.
         let is_full = request.rebalance_timeout_ms != -1
             && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
             && owned.is_some();

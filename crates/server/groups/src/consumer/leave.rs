@@ -22,6 +22,7 @@ impl GroupUpdate<'_> {
 
         let names: Vec<&str> = leaving.iter().map(|(id, _)| id.as_ref()).collect();
         if self.should_downgrade(&names) {
+            // `true` makes the new classic group rebalance.
             return self.downgrade(classic, &names, true);
         }
 
@@ -42,6 +43,8 @@ impl GroupUpdate<'_> {
 
         let hash = self.group.metadata_hash(&self.context.coordinator.image);
         self.write(records::epoch(&self.id, self.group.epoch + 1, hash));
+
+        // The refresh makes the next member that joins recompute the metadata hash.
         if self.group.members.is_empty() {
             self.transient_state.request_refresh(&self.id);
         }

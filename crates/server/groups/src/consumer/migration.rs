@@ -58,8 +58,8 @@ pub(super) fn upgrade(
     Ok((group, records))
 }
 
-/// Returns every member's metadata, target assignment and current assignment records. The classic generation
-/// becomes the epoch of all members.
+/// Returns every member's metadata, target assignment and current assignment records. The classic generation becomes
+/// the epoch of all members. The error says why the group cannot be upgraded.
 fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<GroupRecord>, &'static str> {
     const MALFORMED: &str = "the embedded consumer protocol is malformed";
     let config = &context.coordinator.config;
@@ -84,6 +84,9 @@ fn convert(context: &Context<'_>, id: &str, group: &ClassicGroup) -> Result<Vec<
             Vec::new()
         } else {
             let assignment = embedded_protocol::assignment(&member.assignment).ok_or(MALFORMED)?;
+
+            // User data in an assignment is taken as the sign of a custom assignor, because the upgrade would lose
+            // that data.
             if assignment.user_data.is_some_and(|data| !data.is_empty()) {
                 return Err(
                     "an unsupported custom assignor is in use. Please refer to the documentation or switch to a \

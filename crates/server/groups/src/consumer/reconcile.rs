@@ -77,6 +77,9 @@ impl Reconciliation<'_> {
 
     /// Returns the member's state after one step: it first revokes what is not in its target, and only then moves to
     /// the new epoch and gets the free partitions of its target.
+    ///
+    /// `is_subscribed` tells whether the member subscribes to a topic id, which is the first part of a `PartitionId`.
+    /// `is_owned_by_other` tells whether another member is assigned a partition or is still revoking it.
     fn towards_target(
         &self,
         member: &Member,

@@ -93,6 +93,8 @@ impl GroupUpdate<'_> {
         used.dedup();
 
         let mut has_changed = false;
+
+        // There is a filter if the member that triggered this resolution may describe only some topics.
         let filter = self.transient_state.topic_filters.remove(&self.id);
         let is_visible = |name: &&str| filter.as_ref().is_none_or(|filter| filter.is_visible(name));
         for text in used {
@@ -115,6 +117,7 @@ impl GroupUpdate<'_> {
             self.write(records::expression(&self.id, &text, Some(value)));
         }
 
+        // The epoch is also bumped if the metadata hash of the subscribed topics has changed.
         self.refresh_metadata(has_changed);
     }
 }

@@ -44,12 +44,15 @@ impl ConsumerGroup {
         is_new: impl Fn(&str) -> bool,
     ) -> Vec<(MemberId, Vec<PartitionId>)> {
         let topics = TopicIndex::new(self.topics(image).into_values().collect());
+
+        // Each distinct subscription has a number, so its topics are looked up only once.
         let subscriptions = self.subscriptions();
         let mut subscribed_topics = vec![Vec::new(); subscriptions.len()];
         for (subscription, number) in &subscriptions {
             subscribed_topics[*number] = topics.find(self.topics_of(*subscription, image));
         }
 
+        // The assignor sees the members in the order in which Apache Kafka's `HashMap` would yield them.
         let mut members: Vec<_> = self.members.iter().collect();
         java_order::sort_members(&mut members, |(id, _)| id, |(id, _)| is_new(id));
         let subscribers = members.iter().map(|(id, member)| {

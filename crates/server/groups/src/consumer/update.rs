@@ -154,7 +154,9 @@ impl<'a> GroupUpdate<'a> {
         crate::share_streams_common::may_assign(self.context, self.group.assignment_time_ms, interval_ms)
     }
 
-    /// Reconciles a member one step towards its target assignment. `owned` is what its request reports.
+    /// Reconciles a member one step towards its target assignment. `owned` holds the partitions that the member's
+    /// request reports, and is `None` if the request omits them. With `has_new_subscription`, even a member at the
+    /// assignment epoch is checked, because it must revoke the topics that it no longer subscribes to.
     pub(super) fn reconcile(
         &mut self,
         id: &MemberId,

@@ -40,6 +40,7 @@ pub(crate) fn commit(
         Err(code) => return Decision::reply(Reply::OffsetCommit(refusal(request, code))),
     };
 
+    // An old TxnOffsetCommit has no topic ids. Its offsets are stored with the zero id, which matches any topic.
     let is_old_transactional =
         producer.is_some() && context.client.api_version < TRANSACTIONAL_TOPIC_IDS_FROM;
     let mut records = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
@@ -71,7 +72,7 @@ pub(crate) fn commit(
         ErrorCode::NONE
     });
 
-    // If the member may not commit one partition, the whole request fails.
+    // If the member is not allowed to commit even one of the partitions, the whole request fails.
     if let Some(code) = refused {
         return Decision::reply(Reply::OffsetCommit(refusal(request, code)));
     }
@@ -91,6 +92,8 @@ fn validate(
 ) -> Result<Option<CommitValidator>, ErrorCode> {
     let version = context.client.api_version;
     let is_old_transactional = is_transactional && version < TRANSACTIONAL_TOPIC_IDS_FROM;
+
+    // Older request versions lack some error codes, and get ILLEGAL_GENERATION in their place.
     let knows_not_found =
         if is_transactional { !is_old_transactional } else { version >= GROUP_ID_NOT_FOUND_FROM };
     let downgrade_error = |code| match code {

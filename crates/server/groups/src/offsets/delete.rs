@@ -23,6 +23,8 @@ pub(crate) fn delete(
     request: OffsetDeleteRequest,
 ) -> Decision {
     let (groups, id) = (context.groups, request.group_id.as_str());
+
+    // Consumer and streams groups always accept the request. Any other id is checked as a classic group.
     let refused = match groups.consumer_group(id) {
         Some(_) => None,
         None if groups.streams.contains_key(id) => None,
@@ -67,6 +69,7 @@ pub(crate) fn delete_groups(
     let mut records = Vec::new();
     let mut results = Vec::with_capacity(ids.len());
     for group_id in ids {
+        // Each `delete` checks that the group can be deleted, and returns the group's own tombstones.
         let deleted = match context.groups.consumer_group(&group_id) {
             Some(group) => group.delete(&group_id),
             None if let Some(group) = context.groups.share.get(group_id.as_str()) => group.delete(&group_id),

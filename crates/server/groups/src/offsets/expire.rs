@@ -60,8 +60,8 @@ pub(crate) fn expire(classic: &mut ClassicGroups, context: &Context<'_>) -> Vec<
     records
 }
 
-/// Adds the tombstones of a group's expired offsets. Returns whether the group has no committed or pending offsets
-/// left.
+/// Adds the tombstones of a group's expired offsets to `records`. Returns whether the group has no committed or
+/// pending offsets left. An offset is pending while the transaction that commits it is open.
 fn expire_offsets(
     context: &Context<'_>,
     id: &str,

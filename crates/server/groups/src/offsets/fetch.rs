@@ -12,7 +12,8 @@ use protocol::messages::offset_fetch_response::{
 use super::CommittedOffset;
 use crate::state::Groups;
 
-/// Builds the response for one group.
+/// Builds the response for one group. With `require_stable`, a partition whose offset an open transaction is
+/// committing is reported as unstable.
 pub fn fetch(
     groups: &Groups,
     request: &OffsetFetchRequestGroup,
@@ -23,6 +24,7 @@ pub fn fetch(
         ..OffsetFetchResponseGroup::default()
     };
 
+    // Only consumer and streams groups validate the member id and epoch.
     let (id, member_id) = (request.group_id.as_str(), request.member_id.as_deref());
     let consumer =
         groups.consumer_group(id).map(|group| group.validate_fetch(member_id, request.member_epoch));
@@ -43,6 +45,8 @@ pub fn fetch(
             .map(|topic| {
                 let partitions = topic.partition_indexes.iter().map(|index| {
                     let found = offsets.get(group, &topic.name, *index);
+
+                    // An offset of a deleted topic does not apply to a new topic with the same name.
                     let found = found.filter(|found| found.matches_topic_id(topic.topic_id));
                     partition(*index, found, unstable(&topic.name, *index))
                 });

@@ -43,6 +43,8 @@ pub(super) fn assign(
 
 /// Assigns partitions that have the same subscribers. `previous` and the result have one entry per subscriber.
 fn assign_class(partitions: &[Partition], previous: &[Arc<Partitions>]) -> Vec<Partitions> {
+    // A slot is one assignment of a partition to a member. Each member gets `quota` slots, and `extra` members get one
+    // more. `missing` counts the members that each partition still needs.
     let members_per_partition = previous.len().div_ceil(partitions.len());
     let slots = members_per_partition * partitions.len();
     let (quota, extra) = (slots / previous.len(), slots % previous.len());
@@ -50,7 +52,8 @@ fn assign_class(partitions: &[Partition], previous: &[Arc<Partitions>]) -> Vec<P
         partitions.iter().map(|partition| (*partition, members_per_partition)).collect();
     let mut assigned = vec![Partitions::new(); previous.len()];
 
-    // Members first keep previous partitions up to the quota, and then `extra` of them keep one more.
+    // Members first keep previous partitions up to the quota, and then `extra` of them keep one more. `keep` returns
+    // whether the member ends up above the quota.
     let mut keep = |member: usize, assigned: &mut Partitions, limit: usize| {
         for partition in previous[member].iter() {
             let Some(missing) = missing.get_mut(partition).filter(|missing| **missing > 0) else { continue };

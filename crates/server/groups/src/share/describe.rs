@@ -18,6 +18,7 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
         return DescribedGroup { error_code: refusal.code, error_message: refusal.message, ..described };
     };
 
+    // An assigned topic that has been deleted is left out.
     let image = &coordinator.coordinator_context().image;
     let topic = |(topic_id, partitions)| {
         Some(TopicPartitions {

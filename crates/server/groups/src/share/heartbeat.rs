@@ -63,6 +63,9 @@ impl GroupDraft<'_, ShareGroup> {
         let broker = &self.context.coordinator.config;
         let config = self.context.coordinator.group_config(&self.id);
         self.group.membership.check_size("share", &id, broker.group_share_max_size)?;
+
+        // Epoch 0 means that the member joins. The last argument also accepts the member's previous epoch, as after a
+        // lost response.
         if request.member_epoch != 0 {
             let member = self.group.membership.existing_member(&self.id, &id)?;
             check_epoch(
@@ -75,6 +78,9 @@ impl GroupDraft<'_, ShareGroup> {
 
         let before = self.group.membership.member(&id);
         let has_new_topics = self.update_member(&id, &before, request);
+
+        // The group epoch is bumped for a new subscription, for changed topics, and for partitions that were
+        // initialized after the last assignment.
         if has_new_topics || transient_state.needs_refresh(&self.id, self.group.membership.epoch) {
             let hash = self.metadata_hash();
             if has_new_topics
@@ -105,6 +111,8 @@ impl GroupDraft<'_, ShareGroup> {
             .share_heartbeat_interval_ms
             .max(broker.group_share_min_heartbeat_interval_ms)
             .min(broker.group_share_max_heartbeat_interval_ms);
+
+        // A new assignment is about to follow, so the member is told to send its next heartbeat sooner.
         if !uninitialized.is_empty() || self.group.membership.needs_assignment() {
             response.heartbeat_interval_ms = response.heartbeat_interval_ms.min(PENDING_INTERVAL_MS);
         }

@@ -60,6 +60,7 @@ impl GroupDraft<'_, ShareGroup> {
             states.initializing.extend(&partitions);
         });
 
+        // An attempt is identified by its number and its state epoch, and counts as in flight until its deadline.
         let attempts = &mut transient_state.attempts;
         attempts.last += 1;
         let until =
@@ -134,6 +135,8 @@ impl GroupDraft<'_, ShareGroup> {
             states.deleting.extend(&wanted);
         });
 
+        // The deletion takes the place of an attempt in flight, so that no initialization starts before the deletion
+        // has ended or expired. A topic that no longer exists has no partitions to return, and so needs no such wait.
         if wanted.iter().any(|id| self.context.coordinator.image.topic_by_id(*id).is_some()) {
             let retry_ms = self.context.coordinator.config.group_share_initialize_retry_interval_ms;
             transient_state

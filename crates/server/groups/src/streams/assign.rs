@@ -46,6 +46,8 @@ pub(super) fn assign(
                 .flatten()
                 .copied()
                 .find(|member| is_free(member) && loads.by_member[*member] < quota);
+
+            // If every process holds the task already, the task gets fewer standbys than configured.
             let Some(member) = sticky.or_else(|| loads.ascending().find(is_free)) else { break };
             processes.insert(candidates[member].process);
             targets[member].standby.insert((*task).clone());
@@ -60,6 +62,7 @@ fn assign_active<'t>(
     tasks: &'t BTreeMap<Task, bool>,
     candidates: &[Candidate<'_>],
 ) -> BTreeMap<&'t Task, usize> {
+    // Each member gets `quota` tasks, and `extra` members get one more.
     let quota = tasks.len() / candidates.len();
     let mut extra = tasks.len() % candidates.len();
     let mut loads = Loads::new(candidates.iter().map(|_| 0));
@@ -79,6 +82,7 @@ fn assign_active<'t>(
                 holders.filter(|member| !keeps_role || candidates[*member].previous.active.contains(*task));
             let has_room = |member: &usize| loads.by_member[*member] < quota + usize::from(extra > 0);
             if let Some(member) = holders.find(has_room).filter(|_| !owners.contains_key(task)) {
+                // A task beyond the quota uses up one of the extra places.
                 extra -= usize::from(loads.by_member[member] == quota);
                 owners.insert(*task, member);
                 loads.add(member);

@@ -141,8 +141,8 @@ impl<'a> ConfiguredTopology<'a> {
         topics.filter_map(|name| self.partitions.get(name).copied()).max()
     }
 
-    /// Derives the partition counts of repartition topics. A topic without a fixed count gets the largest known source
-    /// count of the first subtopology that writes to it.
+    /// Derives the partition counts of repartition topics. A topic without a fixed count, which the topology gives as
+    /// 0, gets the largest known source count of the first subtopology that writes to it.
     fn count_repartition_topics(&mut self, subtopologies: &'a [Subtopology]) -> Result<(), Problem> {
         let read = || subtopologies.iter().flat_map(|subtopology| &subtopology.repartition_source_topics);
         self.partitions.extend(
@@ -199,7 +199,7 @@ impl<'a> ConfiguredTopology<'a> {
         let sources = pick(&subtopology.source_topics, &group.source_topics)?;
         let repartitioned = pick(&subtopology.repartition_source_topics, &group.repartition_source_topics)?;
 
-        // The source topics set the count. Without any, the repartition topics that have a fixed count do.
+        // The source topics set the count. Without any, the repartition topics that have a fixed count (not 0) do.
         let binding: BTreeMap<&str, i32> = if sources.is_empty() {
             repartitioned
                 .iter()
@@ -217,6 +217,7 @@ impl<'a> ConfiguredTopology<'a> {
             )));
         }
 
+        // If nothing fixes the count, the largest count derived so far applies.
         let flexible = || self.most_partitions(repartitioned.iter().map(|topic| topic.name.as_str()));
         let Some(count) = binding.into_values().next().or_else(flexible) else { return Ok(()) };
         for TopicInfo { name, partitions, .. } in repartitioned {

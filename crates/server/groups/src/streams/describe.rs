@@ -38,6 +38,7 @@ pub fn describe(coordinator: &GroupCoordinator, groups: &Groups, id: &str) -> De
     }
 }
 
+/// Describes one member with its current tasks and its `target` tasks. The assignor creates no warm-up tasks.
 fn describe_member(id: &str, member: &group::Member, target: &Tasks) -> Member {
     let lists = |tasks| {
         by_subtopology(tasks)
@@ -79,6 +80,7 @@ fn describe_member(id: &str, member: &group::Member, target: &Tasks) -> Member {
 
 /// The topology, with the derived partition counts if its topics are ready.
 fn describe_topology(topology: &group::Topology, image: &Image) -> Topology {
+    // If the topology is invalid or its topics are not ready, no count is derived, and the stored counts are reported.
     let configured = ConfiguredTopology::new(topology, image)
         .ok()
         .filter(|configured| configured.problem.is_none())

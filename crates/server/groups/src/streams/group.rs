@@ -186,6 +186,7 @@ impl ReplayedGroup for StreamsGroup {
                 drop(membership.members.remove(key.member_id.as_str()))
             }
             GroupRecord::StreamsGroupTargetAssignmentMetadata(_, value) => {
+                // A tombstone resets the epoch to -1, for no target assignment, and the time to 0, for unknown.
                 membership.assignment_epoch = value.as_ref().map_or(-1, |value| value.assignment_epoch);
                 membership.assignment_time_ms = value.as_ref().map_or(0, |value| value.assignment_timestamp);
             }

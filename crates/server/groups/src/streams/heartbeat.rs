@@ -111,6 +111,9 @@ impl GroupDraft<'_, StreamsGroup> {
 
         let topology = self.accept_topology(request)?;
         let configured = ConfiguredTopology::new(&topology, &coordinator_context.image)?;
+
+        // The member's tasks are checked against the topology only if the topics are ready, because the task counts
+        // may be unknown before.
         check_tasks(
             &configured,
             owned.as_ref().filter(|_| configured.problem.is_none()),
@@ -119,6 +122,7 @@ impl GroupDraft<'_, StreamsGroup> {
         )?;
         self.update_epoch(transient_state, &topology, &configured, &settings, is_changed);
 
+        // The first member of an empty group starts the initial rebalance delay, during which nothing is assigned.
         let transient = transient_state.streams.entry(self.id.clone()).or_default();
         if was_empty && settings.initial_delay_ms > 0 && !transient.is_delayed {
             transient.is_delayed = true;
@@ -144,6 +148,8 @@ impl GroupDraft<'_, StreamsGroup> {
             ..Default::default()
         };
 
+        // The tasks are sent on a join (epoch 0), when they have changed, and when the member may have missed a
+        // response: its tasks have differed from the assignment for a heartbeat interval, or it names an old epoch.
         let is_reassigned = request.member_epoch == 0 || member.assigned != before.assigned;
         let is_overdue = transient.is_assignment_overdue(
             &id,
@@ -159,6 +165,8 @@ impl GroupDraft<'_, StreamsGroup> {
             response.warmup_tasks = Some(Vec::new());
         }
 
+        // The endpoint epoch rises when the partitions of a user endpoint change. A member that names another epoch
+        // gets the partitions of all endpoints.
         if is_reassigned && member.metadata.user_endpoint.is_some() {
             transient.endpoint_epoch = transient.endpoint_epoch.wrapping_add(1);
         }
@@ -306,6 +314,8 @@ impl GroupDraft<'_, StreamsGroup> {
         } else {
             group.membership.metadata_hash
         };
+
+        // -1 means that the topology's topics are not ready.
         let validated_topology_epoch = if configured.problem.is_none() { topology.epoch } else { -1 };
         let standby_replicas = Some(settings.standby_replicas);
 
@@ -388,6 +398,8 @@ impl GroupDraft<'_, StreamsGroup> {
                     .filter(|subtopology| subtopology.subtopology_id == id)
                     .flat_map(sources)
                 {
+                    // A subtopology has as many tasks as its largest source topic has partitions, so a smaller topic
+                    // lacks some.
                     let count = configured.partitions.get(topic).copied().unwrap_or(0);
                     topics.push(TopicPartition {
                         topic: topic.to_owned(),

@@ -18,6 +18,8 @@ impl StreamsGroup {
         api_version: i16,
         is_transactional: bool,
     ) -> Result<(), ErrorCode> {
+        // A negative epoch means that the sender is no member, such as the admin client. That is allowed only in an
+        // empty group.
         let epoch = request.generation_id_or_member_epoch;
         if epoch < 0 && self.membership.members.is_empty() {
             return Ok(());

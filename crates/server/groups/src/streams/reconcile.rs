@@ -33,7 +33,12 @@ impl StreamsGroup {
         owned: Option<&Tasks>,
     ) -> Option<Member> {
         let target_epoch = self.membership.assignment_epoch;
+
+        // Whether the member might still own any of these tasks. A heartbeat that lists no tasks confirms no
+        // revocation.
         let may_own = |tasks: &Tasks| !tasks.is_empty() && owned.is_none_or(|owned| owned.intersects(tasks));
+
+        // `revoking_epoch` is the member's epoch if this step finds tasks to revoke.
         let revoking_epoch = match member.state {
             MemberState::Stable if member.epoch == target_epoch => return None,
             MemberState::Unrevoked if may_own(&member.revoking) => return None,
@@ -52,6 +57,8 @@ impl StreamsGroup {
             next.epoch = revoking_epoch;
             next.revoking = revoking;
         } else {
+            // A task is blocked as active while another member runs it, and in both roles while another member of the
+            // same process holds it.
             let granted = target.minus(&next.assigned).minus(&self.blocked(id, &member.metadata.process_id));
             next.assigned_at.extend(granted.active.iter().map(|task| (task.clone(), target_epoch)));
             next.assigned.active.extend(granted.active);

@@ -38,6 +38,7 @@ pub fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
     require(!is_blank(&request.group_id), "GroupId can't be empty.")?;
     require(!request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty.")?;
 
+    // Epoch 0 means that the member joins or rejoins. A timeout of -1 means that the request omits it.
     if epoch == 0 {
         require(request.rebalance_timeout_ms != -1, "RebalanceTimeoutMs must be provided in first request.")?;
         for (role, tasks) in tasks {
@@ -59,6 +60,7 @@ pub fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), Refusal> {
         }
     }
 
+    // Only a static member can leave with this epoch, and static members were rejected above.
     require(epoch != STATIC_LEAVE_EPOCH, "InstanceId can't be null.")?;
     require(
         epoch > STATIC_LEAVE_EPOCH,
@@ -89,6 +91,7 @@ pub(super) fn metadata(
     metadata.instance_id = None;
     metadata.rack_id = request.rack_id.clone().or(metadata.rack_id.filter(|rack| !rack.is_empty()));
 
+    // -1 means that the heartbeat omits the timeout.
     if request.rebalance_timeout_ms != -1 {
         metadata.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }

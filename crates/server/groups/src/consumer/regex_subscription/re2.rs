@@ -185,8 +185,9 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Parses the whole expression into `output`.
+    /// Parses the whole expression into `output`. The error is RE2/J's message.
     fn read(&mut self) -> Result<(), &'static str> {
+        // Whether the previous element was a repetition operator, which must not be repeated itself, as in `a**`.
         let mut was_repeated = false;
         while let Some(next) = self.rest.chars().next() {
             let mut is_repeated = false;
@@ -204,6 +205,8 @@ impl<'a> Parser<'a> {
                 }
                 '.' => {
                     self.skip(1);
+
+                    // A dot matches every character except a newline.
                     self.write_set(AsciiSet::one('\n').negated_if(true));
                 }
                 '[' => self.class()?,
@@ -226,6 +229,7 @@ impl<'a> Parser<'a> {
             was_repeated = is_repeated;
         }
 
+        // The stack has one entry for each group that is still open.
         if self.outer_ignore_case.is_empty() { Ok(()) } else { Err("missing closing )") }
     }
 
@@ -342,12 +346,17 @@ impl<'a> Parser<'a> {
                     ignore_case = !is_off;
                     names_any = true;
                 }
+
+                // The flags for multi-line mode, for a dot that matches newlines, and for ungreedy matching have no
+                // effect.
                 'm' | 's' | 'U' => names_any = true,
                 '-' if !is_off => {
                     is_off = true;
                     names_any = false;
                 }
                 ':' | ')' if is_off && !names_any => return Err(REFUSED),
+
+                // `(?i:` opens a group with the flags, and `(?i)` sets them for the rest of the current group.
                 ':' => {
                     self.group(ignore_case);
                     return Ok(());
@@ -425,7 +434,7 @@ impl<'a> Parser<'a> {
         Ok(Some(set.negated_if(is_negated != (letter == 'P'))))
     }
 
-    /// Parses a character escape such as `\n`, `\x2d` or `\.`.
+    /// Parses a character escape such as `\n`, `\x2d` or `\.`, from its backslash on. Returns the code point.
     fn escaped_character(&mut self) -> Result<u32, &'static str> {
         const REFUSED: &str = "invalid escape sequence";
         self.skip(1);
