@@ -116,12 +116,16 @@ impl ShareCoordinator {
             stored.ok_or_else(|| Refusal::invalid_request(message()))
         };
 
+        // Only the reads reply with a state. The other operations reply with the default value.
         let (record, state) = match operation {
             Operation::Initialize { state_epoch, start_offset } => {
                 (self.initialize(key, stored, state_epoch, start_offset, now)?, State::default())
             }
             Operation::Read(leader_epoch) => {
                 let stored = initialized("Read")?;
+
+                // `fence` fails with the error code if its condition holds. A read by a new leader stores that
+                // leader's epoch, which fences the earlier leaders. A summary is the state without its batches.
                 fence(stored.state.leader_epoch > leader_epoch, ErrorCode::FENCED_LEADER_EPOCH)?;
                 let update = State { leader_epoch, ..stored.summary() };
                 let is_new_leader = leader_epoch > stored.state.leader_epoch;
@@ -153,6 +157,7 @@ impl ShareCoordinator {
         let mut snapshot_epoch = 0;
         let mut leader_epoch = 0;
         if let Some(stored) = stored {
+            // A request with state epoch -1 is never fenced.
             fence(
                 state_epoch != -1 && stored.state.state_epoch > state_epoch,
                 ErrorCode::FENCED_STATE_EPOCH,
@@ -172,6 +177,7 @@ impl ShareCoordinator {
             leader_epoch = leader_epoch.max(partition.leader_epoch.0);
         }
 
+        // The number of completed records is unknown (-1) until there is a start offset.
         let complete_count = if start_offset == NO_START_OFFSET { -1 } else { 0 };
         let state = State { state_epoch, leader_epoch, start_offset, complete_count, batches: Vec::new() };
         Ok(Some(store::snapshot(key, snapshot_epoch, &state, now.wall.0, now.wall.0)))

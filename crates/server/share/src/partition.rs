@@ -121,11 +121,14 @@ impl SharePartition {
         };
 
         for batch in normalize(&stored.batches, start_offset) {
+            // The offsets between the stored batches were never delivered.
             partition.extend_to(batch.first_offset);
             let state = match batch.delivery_state {
                 delivery::ACKNOWLEDGED => RecordState::Acknowledged,
                 delivery::ARCHIVING => RecordState::Archiving,
                 delivery::ARCHIVED => RecordState::Archived,
+
+                // Any other record is available, or delayed if a redelivery backoff applies.
                 _ => partition.after_backoff(batch.delivery_count, now),
             };
             let offsets = batch.first_offset..batch.last_offset.saturating_add(1);
@@ -134,6 +137,7 @@ impl SharePartition {
             }
         }
 
+        // This archives the records that wait for a dead-letter topic, if there is none any more.
         partition.configure(settings);
         partition
     }
@@ -268,6 +272,7 @@ impl SharePartition {
             }
         }
 
+        // Locks and delays are not stored, so those records are stored as available.
         let stored = match span.state {
             RecordState::Acknowledged => delivery::ACKNOWLEDGED,
             RecordState::Archiving => delivery::ARCHIVING,

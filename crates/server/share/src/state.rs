@@ -154,7 +154,7 @@ fn skip_below(batches: &[StateBatch], offset: i64) -> &[StateBatch] {
 }
 
 /// Merges two lists of sorted, disjoint batches, and drops the offsets below `start_offset`. Where the lists overlap,
-/// the batch with the higher priority wins.
+/// the batch with the higher priority wins: the higher delivery count, and then the higher delivery state.
 fn merge(mut left: &[StateBatch], mut right: &[StateBatch], start_offset: i64) -> Vec<StateBatch> {
     let mut merged: Vec<StateBatch> = Vec::with_capacity(left.len() + right.len());
     let mut cursor = start_offset.max(0);

@@ -115,6 +115,8 @@ impl ReplicatedState for Store {
                 );
 
                 stored.updates = stored.updates.saturating_add(1);
+
+                // An update record has no state epoch, and `apply` ignores that field.
                 stored.state.apply(&State {
                     state_epoch: -1,
                     leader_epoch: value.leader_epoch,
@@ -123,6 +125,8 @@ impl ReplicatedState for Store {
                     batches: from_wire_batches!(value.state_batches),
                 });
             }
+
+            // Only the tombstone of the snapshot deletes a share partition.
             ShareRecord::ShareUpdate(_, None) => {}
         }
         Ok(())

@@ -138,7 +138,8 @@ impl SharePartition {
         let mut has_acquired = false;
 
         while let Some(span) = self.window.first_available(from..offsets.end) {
-            // A span that is throttled after repeated failures is delivered alone.
+            // A span that is throttled after repeated failures is delivered alone, and `throttled` limits how many of
+            // its records are. Setting `records_left` to 0 ends the acquisition.
             let throttled = self.throttled_count(&span);
             if throttled.is_some() && !acquisition.acquired.is_empty() {
                 acquisition.records_left = 0;
@@ -146,6 +147,8 @@ impl SharePartition {
             }
 
             let mut count = throttled.unwrap_or(span.len());
+
+            // An exact acquisition never exceeds its record limit. Any other one takes the whole log batch.
             if acquisition.is_exact {
                 count = count.min(acquisition.records_left);
             }
@@ -156,6 +159,8 @@ impl SharePartition {
                 state: state.clone(),
                 deliveries: span.deliveries.saturating_add(1),
             };
+
+            // The second argument says whether this is the first span of the log batch.
             acquisition.add(&span, !has_acquired);
             self.counts.acquired += count;
             self.window.set(span);
