@@ -138,12 +138,16 @@ impl LeaderState for TransactionCoordinator {
             TransactionRequest::EndTxn { id, producer, committed, version, new_id } => {
                 self.end_txn(context, &id, producer, committed, version, new_id)
             }
+
+            // The result of markers that were sent in another coordinator epoch is ignored.
             TransactionRequest::MarkersWritten { coordinator_epoch, .. }
                 if coordinator_epoch != context.epoch =>
             {
                 Decision::nothing()
             }
             TransactionRequest::MarkersWritten { id, producer, done, fenced, is_overtaken, .. } => {
+                // `is_overtaken` means that a partition already has a later transaction of the producer, so this
+                // coordinator has lost records. `fenced` means that a partition has seen a newer coordinator epoch.
                 if let Some(ending) =
                     self.pending_markers.get_mut(&id).filter(|ending| ending.producer == producer)
                 {

@@ -27,7 +27,8 @@ enum EndTxnOutcome {
 }
 
 impl TransactionCoordinator {
-    /// Commits or aborts the producer's transaction. `new_id` is used only if the producer's epochs are exhausted.
+    /// Commits or aborts the producer's transaction. `version` is the transaction version. `new_id` is a newly
+    /// allocated producer id, which is used only if the producer's epochs are exhausted.
     pub(super) fn end_txn(
         &mut self,
         context: Context<'_>,
@@ -51,6 +52,7 @@ impl TransactionCoordinator {
             Err(code) => refuse(code),
             Ok(EndTxnOutcome::AlreadyComplete) => Decision::reply(Reply::Producer(Ok(transaction.producer))),
             Ok(EndTxnOutcome::Prepare) => {
+                // `false`: the producer ends the transaction itself, and is not being fenced.
                 let mut prepared = transaction.prepared(committed, version, false, context.now.wall);
                 if version >= TRANSACTION_VERSION_2 && transaction.is_exhausted() {
                     let Some(new_id) = new_id else { return Decision::reply(Reply::NeedsProducerId) };
@@ -148,6 +150,9 @@ fn validate_with_epoch_bump(
         State::Empty | State::CompleteCommit | State::CompleteAbort if !committed => {
             Ok(EndTxnOutcome::Prepare)
         }
+
+        // What remains is the opposite of the result that is being written, a commit without an open transaction, or a
+        // dead transactional id.
         _ => Err(ErrorCode::INVALID_TXN_STATE),
     }
 }

@@ -54,8 +54,8 @@ impl TransactionCoordinator {
         match transaction.state {
             State::PrepareCommit | State::PrepareAbort => refuse(ErrorCode::CONCURRENT_TRANSACTIONS),
             State::Ongoing => {
-                // The open transaction is aborted. The client retries until the abort completes, and then gets a new
-                // epoch.
+                // The open transaction is aborted (`false`), with an epoch bump that fences its producer (`true`). The
+                // client retries until the abort completes, and then gets a new epoch.
                 let prepared = transaction.prepared(false, self.settings.transaction_version, true, now);
                 let mut decision = refuse(ErrorCode::CONCURRENT_TRANSACTIONS);
                 self.write_prepare(context, id, &prepared, &mut decision);
@@ -81,6 +81,7 @@ impl TransactionCoordinator {
     }
 
     /// Returns the id and epoch for the response, or `None` if the caller must first allocate a producer id.
+    /// `expected` is the pair that a recovering producer sends, and is `None` for a new instance.
     fn next_producer(
         &mut self,
         id: &TransactionalId,
@@ -108,6 +109,8 @@ impl TransactionCoordinator {
             _ if current.epoch == ProducerEpoch(i16::MAX) => {
                 Ok(self.bump_for(id, transaction, expected, new_id))
             }
+
+            // The retry gets the result of the first attempt again.
             _ => Ok(Some(current)),
         }
     }
