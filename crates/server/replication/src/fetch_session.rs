@@ -100,6 +100,8 @@ impl<T: SessionPartitions> FetchSessions<T> {
         assert!(request.epoch <= 0, "only a full fetch opens a session");
         self.close(request.id);
 
+        // Epoch -1 asks for no session. A privileged session is a follower's, which a consumer's session cannot evict
+        // while it is in use.
         let partition_count = partitions.count();
         if request.epoch < 0
             || partition_count == 0
