@@ -245,7 +245,8 @@ impl Context<'_> {
     }
 
     /// Passes a failure to the error handler. An [`Error`] bypasses the handler, because such an error was already
-    /// handled or is always fatal.
+    /// handled or is always fatal. Returns `Ok` if the handler skips the record. `headers` are reported unless the
+    /// input record's original headers were kept.
     pub(crate) fn decide(
         &mut self,
         stage: Stage,

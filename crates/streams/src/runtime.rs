@@ -174,6 +174,7 @@ impl Streams {
         StreamsOptions::new(application_id, bootstrap_servers)
     }
 
+    /// Prepares the topics, restores the global tables, and starts the stream threads and the HTTP server for queries.
     pub(crate) async fn start(mut options: StreamsOptions, topology: Topology) -> Result<Self> {
         #[cfg(not(feature = "http"))]
         if options.server.is_some() {
@@ -212,6 +213,8 @@ impl Streams {
 
         let (stop, _) = watch::channel(false);
         let groups = layout.subtopologies.iter().filter(|group| !group.is_global);
+
+        // A topology that has only global tables needs no stream thread.
         let threads = if groups.clone().next().is_none() { 0 } else { options.threads };
         let sources = groups.flat_map(|group| group.sources.iter().cloned());
         let shared = Arc::new(Shared {
@@ -223,6 +226,8 @@ impl Streams {
             globals,
             options,
             topology,
+
+            // A Metadata request for no topics gives the cluster id.
             cluster_id: cluster.ask_metadata(Some(&[]), false).await?.cluster_id,
             layout: watch::Sender::new(layout.clone()),
             hosts: base::sync::Mutex::default(),

@@ -101,6 +101,7 @@ impl<K, V> TopicSink<K, V> {
 }
 
 impl<K: 'static, V: 'static> Node for TopicSink<K, V> {
+    /// Serializes the record, chooses its partition unless the producer can, and adds it to the task's outbox.
     fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
         let (key, value) = (flow.key::<K>(), flow.value::<V>());
         if flow.timestamp < 0 {
@@ -129,7 +130,9 @@ impl<K: 'static, V: 'static> Node for TopicSink<K, V> {
             None => None,
         };
 
-        // The producer hashes the whole key over all partitions. Any other placement is computed here.
+        // The producer hashes the whole key over all partitions. Any other placement is computed here: the serde may
+        // give other bytes to hash, or only a part of the key, as for a windowed key, and `partitions_max` may limit
+        // the partitions.
         if let (None, Some(bytes)) = (partition, &key_bytes) {
             let routing = key.map(|key| self.keys.routing_key(key)).transpose()?.flatten();
             let partition_key = routing.as_deref().unwrap_or_else(|| self.keys.partitioned_by(bytes));

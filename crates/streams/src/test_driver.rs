@@ -154,6 +154,8 @@ impl TestDriver {
             topology.task(id, nodes, APPLICATION_ID, &globals, inputs, store)
         };
         let (mut task, mut global) = (make(&task_nodes)?, make(&global)?);
+
+        // The argument is the mock wall-clock time.
         for task in [&mut task, &mut global] {
             task.start(0)?;
         }

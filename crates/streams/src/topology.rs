@@ -158,6 +158,8 @@ impl Topology {
                         )
                     })
                 }
+
+                // Two patterns are not compared.
                 (Topics::Pattern(_), Topics::Pattern(_)) => None,
             };
             clash.map_or(Ok(()), |text| Err(Error::Topology(text)))?;

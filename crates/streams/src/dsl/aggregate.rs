@@ -299,6 +299,8 @@ impl<K: 'static, A: 'static> Aggregate<K, A> {
                     return Ok(());
                 };
 
+                // `None` reads the latest version. The result has the later of the record's and the old aggregate's
+                // timestamps.
                 let bytes = store.key(key)?;
                 let before = store.get(context, &bytes, None)?;
                 let timestamp = before.as_ref().map_or(flow.timestamp, |(_, time)| flow.timestamp.max(*time));
@@ -306,6 +308,8 @@ impl<K: 'static, A: 'static> Aggregate<K, A> {
                 let old =
                     before.as_ref().filter(|_| sends_old_values).map(|old| store.copy(old)).transpose()?;
 
+                // Only a versioned store reports anything but `Latest`: `Expired` if the timestamp is outside its
+                // history retention, so that nothing was stored, and `Older` if the key has a newer version.
                 let new = fold.add(key, Some(value), before);
                 let put = store.put(context, &bytes, Some(&new), timestamp)?;
                 if put == Put::Expired {

@@ -177,10 +177,14 @@ impl StreamsBuilder {
                 &name.clone(),
                 Arc::new(move |topology, placement| {
                     let topics = Topics::Names(vec![topic.clone()]);
+
+                    // `false`: the source is not global.
                     topology.add_source(&source_name, topics, source.clone(), reset, false)?;
                     topology.add_processor(&name, std::slice::from_ref(&source_name), make.clone())?;
                     for store in specs() {
                         topology.add_store(&store, &[&name])?;
+
+                        // In an optimized topology, the table's source topic serves as its changelog.
                         if placement.reuses_source_topics {
                             topology.reuse_source_topic(&store.name, &topic);
                         }
@@ -230,6 +234,8 @@ impl StreamsBuilder {
             &name.clone(),
             Arc::new(move |topology, _| {
                 let topics = Topics::Names(vec![topic.clone()]);
+
+                // `true` marks the source as global. A global store is restored from its source topic.
                 topology.add_source(&source_name, topics, source.clone(), reset, true)?;
                 topology.add_processor(&name, std::slice::from_ref(&source_name), make.clone())?;
                 specs().iter().try_for_each(|store| {

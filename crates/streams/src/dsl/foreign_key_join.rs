@@ -179,7 +179,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.join_foreign(other, Arc::new(foreign_key), Arc::new(join), true)
     }
 
-    /// Adds all nodes and internal topics of a foreign-key join, as drawn at the top of this file.
+    /// Adds all nodes and internal topics of a foreign-key join, as drawn at the top of this file. `self` is the left
+    /// table and `other` the right. `is_left` selects a left join rather than an inner join.
     fn join_foreign<F: DefaultSerde, R: DefaultSerde + Clone, J: DefaultSerde>(
         &self,
         other: &KTable<F, R>,
@@ -187,6 +188,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         join: Join<V, R, J>,
         is_left: bool,
     ) -> KTable<K, J> {
+        // Both tables must send old values. `true` materializes a table if that is needed for it.
         other.table.send_old_values(true);
         self.table.send_old_values(true);
 
@@ -236,6 +238,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let node = graph.add_below(&[self.place.node], node);
         let produced = Produced::with(other.keys.clone(), subscriptions.clone());
         let node = graph.add_below(&[node], write_to(&sink, &topic, produced.clone()));
+
+        // Only an inner join subscribes again after a stale response.
         let retry = (!is_left).then_some(Retry { foreign_key, keys: self.keys.clone(), produced });
         let reader = read_from(&source, &topic, other.keys.clone(), subscriptions);
         let node = graph.add_below(&[node], reader);
@@ -266,6 +270,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         last.is_versioned = Some(materialized.history.is_some());
         let node = graph.add_below(&[node], last);
 
+        // Each table must be co-partitioned with the internal topic that its side reads.
         let mut foreign = other.place.sources.clone();
         foreign.insert(source);
         graph.copartition(foreign);
@@ -279,7 +284,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         KTable::new(place, table, self.keys.clone(), J::default_serde())
     }
 
-    /// Builds the node that sends subscriptions to the right side.
+    /// Builds the node that sends subscriptions to the right side. `is_left` selects a left join. The returned role is
+    /// the callback with which the graph tells the node that its input table is versioned.
     fn subscribe<F: 'static>(
         &self,
         foreign_keys: &SerdeRef<F>,
@@ -295,6 +301,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             let (foreign_keys, foreign_key) = (foreign_keys.clone(), foreign_key.clone());
             let has_versioned_input = versions.load(Ordering::Relaxed);
             let topic = setup.topic(&topic);
+
+            // These names are passed to the serdes as the topic of the hashed value, the foreign key and the primary
+            // key.
             let [value_topic, foreign_key_topic, primary_key_topic] =
                 ["vh", "fk", "pk"].map(|part| format!("{topic}-{part}"));
             Ok(step(move |context, flow| {
@@ -331,6 +340,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                 };
                 use Instruction::{Subscribe, SubscribeAndRespond, Unsubscribe, UnsubscribeAndRespond};
 
+                // A left join has a result even without a right row or a foreign key, so it always asks for a
+                // response.
                 if is_left {
                     if new.is_none() && old.is_none() {
                         return Ok(());
@@ -341,6 +352,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                     return send(&new_key, SubscribeAndRespond);
                 }
 
+                // In an inner join, `Subscribe` gets a response only if there is a right row. The instructions with
+                // `AndRespond` always get one, which can delete the row's previous result.
                 match (&new_key, &old_key) {
                     (Some(_), Some(_)) if foreign_key_changed => {
                         send(&old_key, Unsubscribe)?;
@@ -381,6 +394,9 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
                 let Some(subscription) = flow.value::<Subscription>() else {
                     return Err("a subscription without a value".into());
                 };
+
+                // A row of a left join can have a null foreign key. Nothing is stored for it, but it still needs a
+                // response.
                 let Some(foreign_key) = flow.key::<F>() else {
                     if subscription.instruction == Instruction::SubscribeAndRespond {
                         return context.forward(flow);
@@ -406,7 +422,8 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
         })
     }
 
-    /// Builds the node that sends a response to every subscriber of a changed right row.
+    /// Builds the node that sends a response to every subscriber of a changed right row. The returned role is the
+    /// callback with which the graph tells the node that its input table is versioned.
     fn fan_out<R: Clone + 'static>(&self) -> (NodeFactory, Role) {
         let (name, topic) = (self.store.name.clone(), self.topic.clone());
         let (foreign_keys, keys) = (self.foreign_keys.clone(), self.keys.clone());
@@ -535,6 +552,7 @@ impl<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static> Resolver<K, V, 
 }
 
 impl<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static> Node for Resolver<K, V, F, R, J> {
+    /// Joins a response with the current left row, unless the response is stale. `retry` is set only in an inner join.
     fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
         let (Some(key), Some(response)) = (flow.key::<K>(), flow.value::<Response<R>>()) else {
             return Err("a response without a key or a value".into());
@@ -558,6 +576,8 @@ impl<K: 'static, V: 'static, F: 'static, R: 'static, J: 'static> Node for Resolv
         }
 
         let Some((sink, retry)) = &mut self.retry else { return Ok(()) };
+
+        // If the row is gone or has no foreign key now, it has no result.
         let Some(foreign_key) = row.as_ref().and_then(|row| (retry.foreign_key)(key, row)) else {
             return context.forward(&flow.with_value(None::<&J>));
         };

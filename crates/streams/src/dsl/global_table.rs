@@ -63,7 +63,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.join_globally(table, select, true, Arc::new(move |value, row| Some(join(value, row))))
     }
 
-    /// Adds the node that looks up each record in the global table's store.
+    /// Adds the node that looks up each record in the global table's store. `select` gives the key to look up, and
+    /// `is_left` selects a left join. `join` returns `None` if the record has no result.
     fn join_globally<G: 'static, R: 'static, J: 'static>(
         &self,
         table: &GlobalKTable<G, R>,
@@ -81,6 +82,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     return Ok(());
                 };
 
+                // The lookup's `None` asks for the latest value, not for a version at some time.
                 let row = match &key {
                     Some(key) => rows.get(context, &rows.key(key)?, None)?,
                     None if is_left => None,
@@ -101,6 +103,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         node.takes_null_keys = is_left;
         let node = graph.add_below(&[self.place.node], node);
         drop(graph);
+
+        // The result keeps the key serde, and has no value serde yet.
         KStream::new(self.place.at(node, name), self.repartition_required, self.keys.clone(), None)
     }
 }

@@ -33,7 +33,8 @@ impl Repartitioned {
     }
 }
 
-/// Creates a node that writes to a repartition topic and reads it back. The node has its source's name.
+/// Creates a node that writes to a repartition topic and reads it back. The node has its source's name. The topic is
+/// named after `prefix`, and its partition count is derived unless `partitions` gives one.
 pub(crate) fn through_topic<K: 'static, V: 'static>(
     graph: &mut Graph,
     prefix: &str,
@@ -63,6 +64,8 @@ pub(crate) fn through_topic<K: 'static, V: 'static>(
     let name = source.clone();
     let write = move |topology: &mut crate::topology::Topology, placement: &super::graph::Placement| {
         topology.add_internal_topic(&topic, partitions);
+
+        // Records without a key are dropped before the topic, unless a downstream join accepts them.
         let drops_null_keys = placement.drops_null_keys;
         let make: NodeFactory = Arc::new(move |_| {
             Ok(step(
@@ -80,6 +83,7 @@ pub(crate) fn through_topic<K: 'static, V: 'static>(
         });
         topology.add_sink(&sink, Some(topic.clone()), std::slice::from_ref(&filter), make)?;
 
+        // The source has no reset policy of its own, and is not global.
         topology.add_source(&source, Topics::Names(vec![topic.clone()]), reader.clone(), None, false)
     };
     GraphNode::new(&name, Arc::new(write)).with_role(Role::Repartition)

@@ -308,6 +308,8 @@ struct Aggregator<K, V, A> {
 }
 
 impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
+    /// Adds a record to its session, and merges the sessions that the record connects. `final_results` is set if each
+    /// session is emitted only once, when it closes.
     fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
         let Some(key) = flow.key::<K>() else {
             context.drop_record("it has no key");
@@ -319,6 +321,9 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         }
 
         let (time, gap) = (flow.timestamp, self.windows.gap);
+
+        // A session that ends before `close_time` is closed. That time is the grace period and the gap behind the
+        // stream time.
         let close_time = context.close_time(
             self.store.store,
             time,
@@ -364,6 +369,9 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         }
 
         let mut aggregate = self.fold.add(key, flow.value::<V>(), aggregate);
+
+        // A side store keeps the large parts of the aggregates apart, so that they are not logged with each record.
+        // Its owner may change the aggregate before that is stored.
         if let Some(side) = &self.side {
             let mut store = KeyValueStore::new(context.reborrow(), side.store, side.topic.clone());
             let expired_before = time.saturating_sub(side.session_retention);

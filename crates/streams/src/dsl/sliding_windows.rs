@@ -136,6 +136,8 @@ struct Arrival<'a, K, V> {
 }
 
 impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
+    /// Adds a record to its windows. `final_results` is set if each window is emitted only once, when it closes. A
+    /// window that ends before `close_time` is closed.
     fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
         let (Some(key), Some(value)) = (flow.key::<K>(), flow.value::<V>()) else {
             context.drop_record("it has no key or no value");
@@ -157,6 +159,7 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             return self.process_early(context, &arrival);
         }
 
+        // Emit the windows that have closed since the previous close time. `first` and `last` bound their starts.
         if let Some(final_results) = &self.final_results {
             let first = |closed: i64| (closed - difference).max(0);
             let last = close_time - difference - 1;
@@ -178,6 +181,9 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         let starts = (time - 2 * difference).max(0)..=time + 1;
         let windows = self.store.fetch(context, &arrival.bytes, starts, Order::Descending)?;
 
+        // `newest` is the highest record timestamp in a window. `right` becomes the latest window that contains the
+        // record, as it was before the update, and `left` the aggregate of the latest window that ends before it.
+        // `has_left` and `has_right` say whether the record's own two windows exist.
         let mut existing_starts = BTreeSet::new();
         let (mut left, mut right, mut previous_record_time) = (None, None, None);
         let (mut has_left, mut has_right) = (false, false);
@@ -238,6 +244,9 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         let time = arrival.flow.timestamp;
         let windows = self.store.fetch(context, &arrival.bytes, 0..=time + 1, Order::Ascending)?;
 
+        // `combined` is the shared window at 0, and `right` the start of the latest other window that contains the
+        // record. `newest` is the highest record timestamp in a window. `has_right` says whether the record's right
+        // window exists.
         let mut existing_starts = BTreeSet::new();
         let (mut combined, mut right, mut previous_record_time): (Option<Found<A>>, Option<i64>, _) =
             (None, None, None);

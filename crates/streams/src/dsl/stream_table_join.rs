@@ -75,7 +75,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         self.join_rows(table, Some(grace), true, Arc::new(move |value, row| Some(join(value, row))))
     }
 
-    /// Adds the node of a stream-table join. With a grace period, the node buffers the stream's records.
+    /// Adds the node of a stream-table join. With a grace period, the node buffers the stream's records. `is_left`
+    /// selects a left join, and `join` returns `None` if a record has no result.
     fn join_rows<R: DefaultSerde, J: 'static>(
         &self,
         table: &KTable<K, R>,
@@ -143,6 +144,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
 
         let mut place = stream.place.at(node, name);
         place.sources = sources;
+
+        // The result needs no repartitioning, keeps the key serde, and has no value serde yet.
         KStream::new(place, false, Some(keys), None)
     }
 }
@@ -181,7 +184,8 @@ fn unbuffered_join<K: 'static, V: 'static, R: 'static, J: 'static>(
     step(move |context, flow| if joiner.takes(context, flow) { joiner.join(context, flow) } else { Ok(()) })
 }
 
-/// Creates a node that buffers each record in a store, and joins it when its grace period has passed.
+/// Creates a node that buffers each record in a store, and joins it when its grace period has passed. `store` is the
+/// buffer's index in the task, and `topic` its changelog.
 fn buffered_join<K: 'static, V: 'static, R: 'static, J: 'static>(
     mut joiner: RowJoiner<K, V, R, J>,
     (store, topic): (usize, Arc<str>),
@@ -207,6 +211,8 @@ fn buffered_join<K: 'static, V: 'static, R: 'static, J: 'static>(
         };
         let (key, value) = (keys.serialize(&topic, key)?, values.serialize(&topic, value)?);
         let outbox = &mut context.state.outbox;
+
+        // The buffer refuses a record whose grace period has passed already.
         if !context.state.stores[store].waiting().put(outbox, &key, value, cause) {
             return joiner.join(context, flow);
         }

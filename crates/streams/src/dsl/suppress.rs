@@ -104,6 +104,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let mut graph = self.place.graph.lock();
         let given = self.place.next.name.clone();
         let name = given.clone().unwrap_or_else(|| graph.generate("KTABLE-SUPPRESS-"));
+
+        // Without a time limit, updates wait for the grace period of the windows upstream. If that cannot be
+        // determined, the problem is reported when the topology is built.
         let grace = suppressed.time.map_or_else(|| graph.window_grace(self.place.node, ""), Ok);
         let wait = grace.unwrap_or_else(|problem| {
             graph.problem(problem);
@@ -121,6 +124,7 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             logged: suppressed.buffer.logged,
         };
 
+        // `true` materializes the parent table if it cannot send old values otherwise.
         self.table.send_old_values(true);
         let make = make(&spec.name, &suppressed, wait, (self.keys.clone(), self.values.clone()));
         let mut node = GraphNode::processor(&name, make, stores(vec![spec.clone()]), Vec::new());
@@ -167,6 +171,8 @@ fn make<K: 'static, V: 'static>(
             };
             let old = to_bytes(&*values, &topic, flow.old())?;
             let new = to_bytes(&*values, &topic, flow.value())?;
+
+            // `window_end` is set only if updates are suppressed until their window closes.
             let time = window_end.map_or(flow.timestamp, |end| end(key));
             let change = Waiting { cause, prior: old.clone(), old, new };
             context.state.stores[store].suppress().put(time, keys.serialize(&topic, key)?, change);

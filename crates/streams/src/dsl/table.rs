@@ -137,7 +137,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.transform("KTABLE-MAPVALUES-", R::default_serde(), false, map)
     }
 
-    /// Adds a filter or a value mapper. `map` returns `None` for a row that the result does not have.
+    /// Adds a filter or a value mapper. `map` returns `None` for a row that the result does not have. `prefix` begins
+    /// the generated names of the node and its store.
     fn transform<R: DefaultSerde>(
         &self,
         prefix: &str,
@@ -167,6 +168,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             sends_old_values: Arc::default(),
             has_versioned_input: Arc::default(),
         });
+
+        // A filter asks for old values, but (`false`) not at the price of materializing its parent. The call returns
+        // whether the parent will send them.
         if is_filter && self.table.send_old_values(false) {
             table.sends_old_values.store(true, Ordering::Relaxed);
         }
@@ -222,6 +226,8 @@ struct Transformed<K, V, R> {
 }
 
 impl<K: 'static, V: 'static, R: 'static> Transformed<K, V, R> {
+    /// Builds the node that maps each change. If the table is materialized, the node stores the result, and takes the
+    /// old value from its store. Otherwise it maps the parent's old value.
     fn make(&self) -> NodeFactory {
         let (map, spec, is_filter) = (self.map.clone(), self.spec.clone(), self.is_filter);
         let (old, versions) = (self.sends_old_values.clone(), self.has_versioned_input.clone());
@@ -249,6 +255,9 @@ impl<K: 'static, V: 'static, R: 'static> Transformed<K, V, R> {
                 }
 
                 let mut change = flow.with_change(new.as_ref(), old.as_ref());
+
+                // Only a versioned store reports anything but `Latest`. It discards a value outside its history
+                // retention.
                 if let (Some(store), Some(bytes)) = (&store, &bytes) {
                     match store.put(context, bytes, new.as_ref(), flow.timestamp)? {
                         Put::Expired => return Ok(()),

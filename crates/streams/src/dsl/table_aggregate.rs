@@ -74,6 +74,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                 let Some(key) = flow.key::<K>() else {
                     return Err("the record has no key".into());
                 };
+
+                // An out-of-order update of a versioned table does not change the current row, so it is ignored.
                 if has_versioned_input && !flow.is_latest {
                     return Ok(());
                 }
@@ -104,6 +106,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let mark_versioned = Arc::new(move |_: &str| has_versioned_input.store(true, Ordering::Relaxed));
         let node = graph.add_below(&[self.place.node], node.with_role(Role::Versioned(mark_versioned)));
         drop(graph);
+
+        // The old values are needed for the subtraction. `true` materializes the table if that is necessary.
         self.table.send_old_values(true);
 
         KGroupedTable {
@@ -287,6 +291,7 @@ fn aggregate<K: 'static, V: 'static, A: 'static>(
                 aggregate = Some((aggregator.add)(key, value, current));
             }
 
+            // Only a versioned store reports anything but `Latest`. It discards a value outside its history retention.
             let put = store.put(context, &bytes, aggregate.as_ref(), timestamp)?;
             if put == Put::Expired {
                 return Ok(());

@@ -97,7 +97,8 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static> Side<K, T, O, J> {
         context.forward(&flow.with_change(new.as_ref(), old.as_ref()))
     }
 
-    /// Joins a change with the waiting change of the other side, or makes it wait.
+    /// Joins a change with the waiting change of the other side, or makes it wait. `origin` is the node that is
+    /// forwarding the update.
     fn pair(
         &self,
         context: &mut Context<'_>,
@@ -117,6 +118,8 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static> Side<K, T, O, J> {
                 let timestamp = flow.timestamp.max(other.timestamp);
                 return self.emit(context, &flow.at(timestamp), new.as_ref(), old.as_ref());
             }
+
+            // A second change on the same side replaces the first, but keeps the first's old value.
             Some(earlier) => earlier.old,
             None => self.values.write(flow.old())?,
         };

@@ -74,7 +74,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         let given = next.name.as_deref();
         let name = graph.name(given, "KTABLE-MERGE-");
 
-        // A side whose rows have a result without a match must send its old values.
+        // A side whose rows have a result without a match must send its old values. `true` materializes the table if
+        // that is necessary.
         if kind != Kind::Inner {
             self.table.send_old_values(true);
         }
@@ -93,6 +94,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         });
 
         let reversed: Join<R, V, J> = Arc::new(move |right, left| join(left, right));
+
+        // A side is required if a key has no result without a row on that side.
         let versions = [Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false))];
         let (left, right) = (self.table.view(), other.table.view());
         let this = Input {
@@ -137,6 +140,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
 
         let mut node = GraphNode::new(&name, Arc::new(write));
         node.is_versioned = Some(materialized.as_ref().is_some_and(|options| options.history.is_some()));
+
+        // The graph calls this with the name of each parent table that is versioned.
         node.role = Role::Versioned(Arc::new(move |parent| {
             for (name, knows) in [&left_name, &right_name].into_iter().zip(&versions) {
                 if name == parent {

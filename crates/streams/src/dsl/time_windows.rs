@@ -362,6 +362,9 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
             // Final results are emitted before the stream time advances, because the store's retention could then hide
             // them.
             let close_time = store.close_time(context, flow.timestamp, windows.grace, final_results.as_ref());
+
+            // The windows that have closed since the previous close time are emitted. `first` and `last` bound their
+            // starts.
             if let Some(final_results) = &final_results {
                 let last = close_time - windows.size;
                 let first = |closed: i64| (closed - windows.size).max(0) + 1;
@@ -383,6 +386,8 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
                     before.as_ref().filter(|_| sends_old_values).map(|old| store.copy(old)).transpose()?;
                 let new = fold.add(key, value, before);
 
+                // The store refuses a window that is older than its retention. With final results, the update is only
+                // stored.
                 if store.put(context, &bytes, Some(&new), window.start, timestamp)? && final_results.is_none()
                 {
                     let windowed = Windowed { key: key.clone(), window };

@@ -76,7 +76,8 @@ pub(crate) fn hosts(
     hosts
 }
 
-/// Assigns the tasks. Each `stateful` task also gets `copies` standbys, in other processes.
+/// Assigns the tasks to the members, by member id. Each `stateful` task also gets up to `standby_replicas` standbys,
+/// in other processes.
 pub(crate) fn assign(
     members: &BTreeMap<String, Info>,
     tasks: &BTreeSet<TaskId>,
@@ -140,6 +141,7 @@ pub(crate) fn assign(
         }
     }
 
+    // Every member learns the `application.server` addresses of all members.
     let servers: BTreeSet<_> = members.values().filter_map(|info| info.server.clone()).collect();
     shares.values_mut().for_each(|share| share.servers.clone_from(&servers));
     shares

@@ -183,6 +183,7 @@ impl StreamsOptions {
         self
     }
 
+    /// Returns the default options of an application.
     pub(crate) fn new(application_id: &str, bootstrap_servers: &str) -> Self {
         Self {
             application_id: application_id.to_owned(),
@@ -435,10 +436,12 @@ impl StreamsOptions {
             }
             "num.standby.replicas" => self.standbys = number()? as usize,
             "replication.factor" => {
+                // A factor that is not positive, such as -1, leaves the option unset.
                 let factor: i16 = value.parse().map_err(|_| invalid())?;
                 self.replication_factor = (factor > 0).then_some(factor);
             }
             "max.task.idle.ms" => {
+                // -1 means that a task never waits for an empty input.
                 self.max_task_idle =
                     if value == "-1" { None } else { Some(Duration::from_millis(number()?)) };
             }

@@ -41,8 +41,11 @@ impl Stage {
     }
 }
 
-/// Returns the stages, with writers before their readers.
+/// Returns the stages, with writers before their readers. `output` says among which input partitions the records of
+/// output topics must be in timestamp order.
 pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
+    // A sub-topology's links are those of its inputs that the application writes itself and keeps in order. Its reach
+    // is the sub-topologies that its records get to through links, which includes itself only in a cycle.
     let links = links(all);
     let reach: Vec<_> = all.iter().map(|subtopology| downstream(all, &links, subtopology)).collect();
     let is_cyclic = |id: usize| reach[id].contains(&id);

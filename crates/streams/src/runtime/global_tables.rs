@@ -94,7 +94,8 @@ impl GlobalReader {
                 }
             }
 
-            // The oldest record is known only while every partition that is behind has a record buffered.
+            // The oldest record is known only while every partition that is behind has a record buffered. `process`
+            // takes the wall-clock time, here 0, and returns false if no record is buffered.
             while behind.iter().all(|index| self.task.buffered_offsets(*index).is_some())
                 && self.task.process(0)?
             {}

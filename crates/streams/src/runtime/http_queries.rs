@@ -44,7 +44,8 @@ pub(crate) type Show = Arc<dyn Fn(Instance, Option<String>, RangeInclusive<i64>)
 
 type Shown = Pin<Box<dyn Future<Output = Result<Vec<Value>>> + Send>>;
 
-/// Creates the query function for a store with these key and value types.
+/// Creates the query function for a store with these key and value types. The function takes a key as text, or `None`
+/// for all entries, and the range of window starts, which a key-value store ignores.
 pub(crate) fn show<K, V>(store: &str) -> Show
 where
     K: DefaultSerde + DeserializeOwned + Serialize + Send + Sync,
@@ -192,6 +193,8 @@ async fn find(
     let mut found = show(instance.clone(), key.map(str::to_owned), parameters.from..=parameters.to)
         .await
         .map_err(failed)?;
+
+    // The local result is complete if it has the wanted key, or if the store is global.
     if key.is_some() && !found.is_empty() || shared.globals.contains_key(store) {
         return Ok(found);
     }
@@ -201,6 +204,8 @@ async fn find(
         let text = "a rebalance is in progress; retry shortly".to_owned();
         return Err(ErrorResponse(StatusCode::SERVICE_UNAVAILABLE, text));
     }
+
+    // `instance` marks a query that another instance has forwarded, which must not be forwarded again.
     if parameters.instance.is_some() {
         return Ok(found);
     }

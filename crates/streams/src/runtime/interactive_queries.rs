@@ -111,6 +111,8 @@ impl<K: DefaultSerde, V: DefaultSerde> Local<'_, K, V> {
             let read_store = read_store.clone();
             let ask = move |stores: Vec<&mut StateStore>| {
                 let found: Result<Vec<Entries<P>>, BoxError> = stores.into_iter().map(read_store).collect();
+
+                // The send fails only if the caller no longer waits for the answer.
                 let _ = answer.send(found);
             };
             let query = StoreQuery { store: self.name.clone(), ask: Box::new(ask) };

@@ -142,6 +142,8 @@ impl Membership {
     pub(crate) async fn join(&self, shared: &Shared, info: &Info) -> Result<(Assignment, Arc<Layout>)> {
         let mut member = self.liveness.member.lock().await;
         let (began, mut warn_after) = (Instant::now(), SLOW_JOIN);
+
+        // A static member without a member id has just started.
         let mut may_inherit = shared.options.instance_id.is_some() && member.id().is_empty();
         loop {
             match self.join_once(&mut member, shared, info).await {
@@ -157,6 +159,7 @@ impl Membership {
                     return Ok(joined);
                 }
                 Err(Error::Client(error)) => match error.code() {
+                    // These two kinds of error only need another attempt, the second one under a new member id.
                     Some(ErrorCode::REBALANCE_IN_PROGRESS) => {}
                     Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => member.forget(),
                     // Kafka Streams sends no LeaveGroup, so its members remain until their sessions expire.
@@ -212,6 +215,8 @@ impl Membership {
         }
 
         let assigned = member.sync(assignments).await?;
+
+        // Empty bytes mean that the leader has assigned nothing to this member.
         if assigned.is_empty() {
             return Ok((Assignment::default(), layout));
         }
@@ -255,7 +260,8 @@ impl Membership {
     }
 }
 
-/// Sends heartbeats, also while the thread finishes its record for a rebalance. Leaves the group if the thread is stuck.
+/// Sends heartbeats, also while the thread finishes its record for a rebalance. Leaves the group if the thread is
+/// stuck, which means that it has not polled for `poll_interval`.
 async fn send_heartbeats(
     shared: Arc<Shared>,
     thread: usize,
@@ -265,10 +271,14 @@ async fn send_heartbeats(
     loop {
         tokio::time::sleep(shared.options.effective_heartbeat_interval()).await;
         let mut member = liveness.member.lock().await;
+
+        // A member that has lost its tasks, or has not joined yet, sends no heartbeat.
         if liveness.member_state() == MemberState::Lost || member.id().is_empty() {
             continue;
         }
 
+        // `note_rebalance_error` updates the member state if a failed heartbeat means a rebalance or fencing. Any
+        // other failure, except a fenced instance id, is ignored until the next heartbeat.
         if liveness.polled.lock().elapsed() > poll_interval {
             tracing::error!(
                 application = shared.application_id(),
@@ -308,6 +318,7 @@ fn assign_tasks(
         );
     }
 
+    // `ordered` holds the tasks that keep event-time order only if they all run on one thread.
     let mut ordered = tasks.clone();
     ordered.retain(|id| {
         stages.iter().any(|stage| stage.subtopology == id.subtopology && stage.needs_one_thread)

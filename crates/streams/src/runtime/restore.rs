@@ -108,6 +108,8 @@ impl Restorer {
             if spec.logged {
                 let next = store.committed().map_or(first[&partition], Offset);
                 let has_checkpoint = store.committed().is_some();
+
+                // `source` is set if the changelog is one of the task's own input partitions.
                 let source =
                     SourceChangelog::of(&shared, id, &partition).filter(|_| task.inputs.contains(&partition));
                 logs.push((
@@ -163,6 +165,8 @@ impl Restorer {
             state_checks::check_repartition_topic(topic, topic_id, metadata)?;
         }
 
+        // This library commits offsets with metadata, so an offset without any was set by a tool. Only then is the
+        // user warned if the downstream stores still have state.
         let mut offsets = layout.tasks[&id].inputs.iter().filter_map(|input| committed.get(input));
         if !offsets.any(|offset| offset.metadata.is_empty()) {
             return Ok(());
@@ -208,6 +212,7 @@ impl Restorer {
             )?;
         }
 
+        // A store without a changelog has the sum of the task's committed offsets as its checkpoint.
         let progress = progress(task.inputs.iter().filter_map(|input| Some(committed.get(input)?.offset.0)));
         let offsets = self.offsets_of(id, layout, committed).await?;
         let policy = shared.options.topic_configs.get("cleanup.policy");
@@ -215,6 +220,8 @@ impl Restorer {
             let partition = Layout::changelog(&shared.topology, shared.application_id(), &spec.name, id);
             let stores = self.tasks.get_mut(&id).expect("the task was added");
             let checkpoint = stores.get_mut(&spec.name).and_then(StateStore::committed);
+
+            // A store without a changelog is checked against that sum, unless an input topic is gone with its offsets.
             let Some(log) = self.logs.get_mut(&partition).filter(|_| spec.logged) else {
                 if !shared.has_provenance(id, Provenance::FewerInputs) {
                     state_checks::check_unlogged(spec, id, checkpoint, progress)?;
@@ -222,6 +229,8 @@ impl Restorer {
                 continue;
             };
             let (first, end) = (bounds.firsts[&partition], bounds.ends[&partition]);
+
+            // `source` is set if an input topic serves as the changelog.
             if log.source.is_none() {
                 let changelog = ChangelogState {
                     partition: &partition,
@@ -232,7 +241,8 @@ impl Restorer {
                 };
                 state_checks::check_logged(&shared.topology, spec, &changelog, offsets, &metadata)?;
             } else if log.next > end && checkpoint.is_some() {
-                // The offsets were reset, so the table has rows that the task has yet to read.
+                // The offsets were reset, so the table has rows that the task has yet to read. The store is opened
+                // again with no checkpoint counting as valid, which empties it.
                 stores.remove(&spec.name);
                 stores.insert(
                     spec.name.clone(),
@@ -416,6 +426,8 @@ async fn open(
         return Ok(StateStore::in_memory(spec, log));
     }
 
+    // The origin says which cluster, topics and key format the file's entries belong to. `history` changes when a
+    // cluster mirror promotes or reverses the changelog, after which an offset may name another record.
     let names = layout.tasks[&id].inputs.iter().chain([&changelog]).map(|partition| &*partition.topic);
     let origin = Origin {
         cluster: shared.cluster_id.clone(),

@@ -58,6 +58,8 @@ impl SourceChangelog {
         };
 
         let timestamp = self.source.timestamp(&input, self.partition_time, now()).map_err(fatal)?;
+
+        // A record with a negative timestamp is skipped.
         if timestamp < 0 {
             return Ok(None);
         }

@@ -96,6 +96,8 @@ pub(super) fn check_logged(
         _ => {}
     }
 
+    // The changelog has lost its first records, and no local checkpoint covers them. That is expected for a store
+    // whose entries expire, or if the user has configured deletion.
     if start > 0 && !changelog.has_checkpoint {
         let text = format!("the records of its changelog {partition} before offset {start} were deleted");
         if !spec.layout.expires() && !changelog.is_deletion_configured {

@@ -78,7 +78,8 @@ fn path(folder: &Path, store: &str) -> PathBuf {
     folder.join(format!("{name}.redb"))
 }
 
-/// Opens a store's file. State from another origin is discarded if it `can_restore`, and is an error otherwise.
+/// Opens a store's file. State from another origin is discarded if it `can_restore` from a changelog, and is an error
+/// otherwise. Also returns what was in the store's place before.
 pub(super) async fn open(
     folder: &Path,
     spec: &StoreSpec,

@@ -125,6 +125,8 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
+    /// Creates the state and the clients of the stream thread `number`, counted from 1. The thread has no tasks until
+    /// it joins the group.
     pub(crate) async fn new(
         shared: Arc<Shared>,
         number: usize,
@@ -283,6 +285,7 @@ impl Worker {
 
     /// Joins the group, applies the new assignment, and starts restoring the new tasks.
     async fn join_and_assign(&mut self) -> Result<()> {
+        // The thread does not count as running until its tasks are restored.
         self.publish_state(false);
         // An open transaction belongs to lost tasks. Abort it, because it blocks their restoration.
         self.output.abort_transaction().await?;
@@ -325,6 +328,8 @@ impl Worker {
         self.shared.metrics.tasks_closed.fetch_add(closed as u64, Ordering::Relaxed);
         self.assign_inputs()?;
 
+        // `own` tracks the records in flight to the topics that one stage writes and another reads. It keeps only the
+        // partitions that this thread still reads.
         self.open_topics.clear();
         for topic in self.stages.iter().flat_map(|stage| stage.writers.keys()) {
             let is_running =
@@ -341,6 +346,7 @@ impl Worker {
             self.membership.record_poll();
         }
 
+        // These are the input topics for which the state depends on the partition that each key is in.
         self.relied_on =
             placement_check::relied_on(&self.shared.topology, self.shared.application_id(), &layout);
         self.layout = layout;
@@ -378,10 +384,13 @@ impl Worker {
             }
         }
 
+        // Such a task must commit its offsets before it processes its first record.
         if self.tasks.values().any(|running| running.awaits_first_commit) {
             return self.commit().await;
         }
 
+        // The poll waits long only if no record is buffered or pending. It does not wait at all during a restoration
+        // or if the last turn left work, and never past the next commit.
         let is_idle =
             !self.tasks.values().any(|running| running.task.has_records() || running.task.has_pending());
         let wait = if is_idle { TURN } else { RECHECK };
@@ -422,6 +431,7 @@ impl Worker {
         self.restorer.read(Duration::ZERO, &self.restoring.ends).await?;
         self.advance_standbys().await;
 
+        // `held` has the changelog records that wait for the output before them to be acknowledged.
         let requested =
             self.held.is_full() || self.tasks.values().any(|running| running.task.state.commit_requested);
         let is_due = requested || self.committed.elapsed() >= self.shared.options.effective_commit_interval();
@@ -429,6 +439,7 @@ impl Worker {
             self.commit().await?;
         }
 
+        // `stalled` is set while work has been aborted without a commit since. The thread now counts as running again.
         if self.stalled.is_some() && self.is_caught_up() {
             self.stalled = None;
             self.publish_state(true);

@@ -71,6 +71,7 @@ pub(crate) fn plan(topology: &Topology, application_id: &str, existing: &Counts)
             layout.internal.push(InternalTopic { name: name.clone(), partitions: counts[name], configs });
         }
 
+        // A sub-topology has one task for each partition of its largest source topic.
         let tasks = group.sources.iter().map(|topic| counts[topic]).max().unwrap_or_default();
         for store in group.stores.iter().filter(|store| topology.is_logged(&store.name)) {
             let name = topology.changelog_name(application_id, &store.name);
@@ -103,6 +104,8 @@ fn count(
     let mut unresolved = BTreeSet::new();
     for group in groups {
         for topic in &group.sources {
+            // The first value is `Some` for a repartition topic, and holds the count that the user has requested, if
+            // any. The second is the topic's count in the cluster.
             match (group.repartition.get(topic), existing.get(topic)) {
                 (Some(Some(requested)), Some(actual)) if requested != actual => {
                     return Err(Error::Topology(format!(

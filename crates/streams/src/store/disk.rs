@@ -189,7 +189,7 @@ impl Engine for Disk {
         self.change(key, None)
     }
 
-    /// Merges the file and the changes; a change hides the file's entry.
+    /// Merges the file and the changes; a change hides the file's entry. The scan ends when `visit` returns false.
     fn scan(&self, from: &[u8], to: Option<&[u8]>, order: Order, visit: Visit<'_>) -> Result<(), BoxError> {
         if !is_range(from, to) {
             return Ok(());
@@ -205,6 +205,7 @@ impl Engine for Disk {
         let mut next_changed =
             || if order == Order::Ascending { changed.next() } else { changed.next_back() };
 
+        // `old` is the next entry of the file and `new` the next change. A change without a value is a deletion.
         let (mut old, mut new) = (next_stored()?, next_changed());
         loop {
             let ordering = match (&old, &new) {

@@ -176,6 +176,8 @@ impl WindowStore {
         while let Some(segment) =
             if order == Order::Ascending { segments.next() } else { segments.next_back() }
         {
+            // The bounds have the lowest and the highest sequence number, which tells duplicates with the same start
+            // apart.
             let bound = |start, sequence| in_segment_with(segment, key, &suffix(start, sequence));
             let (from, to) = (bound(first, [0; 4]), bound(last, [0xff; 4]));
             let prefix = &from[..from.len() - SUFFIX];

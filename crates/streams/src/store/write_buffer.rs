@@ -91,6 +91,9 @@ impl Changes {
     /// each be shorter than 2 GiB.
     pub(super) fn insert(&mut self, key: &[u8], value: Option<[&[u8]; 2]>) {
         let end = u32::try_from(self.entries.len()).expect("a full buffer is flushed");
+
+        // Find the position of the key's entry. A new key gets `end`. The sorted index is used if a scan has built it,
+        // and otherwise the hash table, whose slots hold a hash and a position.
         let position = match self.in_order.get_mut() {
             Some(index) => {
                 self.by_key = HashTable::new();
@@ -195,6 +198,8 @@ impl Changes {
             let mut head = [0; 12];
             match key(position).strip_prefix(prefix) {
                 Some(rest) => head.iter_mut().zip(rest).for_each(|(to, from)| *to = *from),
+
+                // A key without the prefix sorts before or after all that have it.
                 None if key(position) < prefix => {}
                 None => head.fill(u8::MAX),
             }

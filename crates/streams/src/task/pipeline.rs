@@ -209,7 +209,9 @@ impl Task {
         Ok(())
     }
 
-    /// Runs one segment for the oldest record that can proceed. Returns `None` if all must wait.
+    /// Runs one segment for the oldest record that can proceed. Returns `None` if all must wait. A segment is the part
+    /// of the task from an entry, which is a source or the result of an async operator, up to the next async
+    /// operators.
     pub(crate) fn step(&mut self, limits: &Limits<'_>) -> Result<Option<Step>> {
         let pipeline = &mut self.state.pipeline;
         let mut next: Option<usize> = None;
@@ -251,6 +253,7 @@ impl Task {
             pipeline.effects_through = sequence.max(pipeline.effects_through);
         }
 
+        // Forget the records that have left the pipeline. Stream-time punctuations run only when none is pending.
         let oldest = pipeline.oldest();
         while pipeline.admitted.pop_front_if(|(sequence, ..)| *sequence < oldest).is_some() {}
         if !self.has_pending() {

@@ -28,7 +28,8 @@ pub(super) struct Entry {
     pub(super) has_effects: bool,
 }
 
-/// Returns the entries in node order, or none if every call blocks. `concurrency` is set for the async nodes.
+/// Returns the entries in node order, or none if every call blocks. `concurrency` has, for each async node, the number
+/// of calls that may be in flight.
 ///
 /// A call blocks its thread if the rest of its record's segment meets its result: that part must run after the result.
 pub(super) fn entries(plan: &Plan, mut concurrency: Vec<Option<usize>>) -> Vec<Entry> {
@@ -39,6 +40,8 @@ pub(super) fn entries(plan: &Plan, mut concurrency: Vec<Option<usize>>) -> Vec<E
     };
 
     loop {
+        // A resource is a node, a store or a topic. `touched` holds the resources of each entry's own segment, and
+        // `reached` those of all nodes below the entry. An entry feeds the async nodes that end its segment.
         let is_async = |node: usize| concurrency[node].is_some();
         let starts: Vec<usize> =
             (0..plan.names.len()).filter(|node| is_async(*node) || plan.sources[*node].is_some()).collect();

@@ -100,6 +100,8 @@ impl Topology {
     pub fn mermaid(&self) -> String {
         let mut text = "flowchart TD\n".to_owned();
         let mut edges = String::new();
+
+        // Writing to a `String` cannot fail, so the results are ignored.
         for group in self.subtopologies("", &[]) {
             let _ = writeln!(text, "  subgraph \"Sub-topology {}\"", group.id);
             for index in &group.nodes {
@@ -122,6 +124,9 @@ impl Topology {
                         let id = identifier(topic);
                         let _ = writeln!(edges, "  n{index} --> topic_{id}([\"{topic}\"])");
                     }
+
+                    // A processor, a source with a pattern and a sink that chooses its topic per record have no topic
+                    // to draw.
                     _ => {}
                 }
             }

@@ -25,6 +25,8 @@ impl Topology {
     /// Returns all sub-topologies in id order, which follows their first nodes. Source patterns are matched
     /// against `topics`.
     pub(crate) fn subtopologies(&self, application_id: &str, topics: &[String]) -> Vec<Subtopology> {
+        // `found` pairs each sub-topology with its root, the node that represents it in the union-find structure.
+        // `upstream` holds, for each node so far, the source topics whose records reach that node.
         let mut found: Vec<(usize, Subtopology)> = Vec::new();
         let mut upstream: Vec<BTreeSet<String>> = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {

@@ -26,6 +26,8 @@ impl Worker {
     ) -> Result<()> {
         let (mut fronts, mut stepped, now) = (Vec::new(), true, now());
         while std::mem::take(&mut stepped) {
+            // A front is the oldest sequence number that waits at an entry of a pipeline, which is a source or the
+            // result of an async operator. `fronts` gets the oldest of all these tasks for each entry.
             fronts.clear();
             for running in &*tasks {
                 fronts.resize(running.task.fronts().count(), u64::MAX);
@@ -57,6 +59,8 @@ impl Worker {
                         let took = began.elapsed();
                         let average =
                             if progress.forward_time.is_zero() { took } else { progress.forward_time };
+
+                        // This is a moving average, in which the new sample has a weight of 1/8.
                         progress.forward_time = (average * 7 + took) / 8;
                     }
                 }
@@ -80,7 +84,9 @@ impl Worker {
                 for stage in self.stages.clone().iter() {
                     let mut stage_tasks = Self::of_stage(&mut tasks, stage);
                     for merged in stage_tasks.chunks_mut(stage.merged_tasks()) {
-                        // A record may have to wait for older ones of the other tasks.
+                        // A record may have to wait for older ones of the other tasks. So all merged tasks must finish
+                        // up to the highest sequence number that has had an effect. A front is the oldest number that
+                        // still waits.
                         let through =
                             merged.iter().map(|running| running.task.effects_through()).max().unwrap_or(0);
                         let is_done =
@@ -103,6 +109,8 @@ impl Worker {
 
             self.membership.record_poll();
             self.answer_queries(None);
+
+            // No step was possible, so wait for an async call to complete. A timeout only repeats the check.
             if !turn.has_more {
                 let _ = tokio::time::timeout(RECHECK, self.completed_calls.notified()).await;
             }

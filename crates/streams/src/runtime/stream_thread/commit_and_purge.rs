@@ -83,6 +83,8 @@ impl Worker {
             state.commit_requested = false;
             state.stores.iter_mut().for_each(|store| store.flush(&mut state.outbox));
             self.report(&mut running);
+
+            // 0 leaves nothing in the task's cache.
             let sent = self.send_beyond(&mut running, 0).await;
             self.tasks.insert(*id, running);
             sent?;
@@ -107,7 +109,7 @@ impl Worker {
         offsets.retain(|input, _| topics.topic_ids.contains_key(&*input.topic));
 
         if !self.output.commit(&offsets, &self.membership).await? {
-            // The tasks' next owner resumes from the last commit.
+            // A rebalance has refused the commit. The tasks' next owner resumes from the last commit.
             return if self.output.is_exactly_once() {
                 self.abort_work("a rebalance refused the commit")
             } else {
@@ -121,10 +123,14 @@ impl Worker {
                 .expect("the task runs")
                 .mark_committed(&offsets, self.shared.options.checkpoint_interval)?;
         }
+
+        // A commit that makes progress ends a run of aborted work, and the thread may count as running again.
         if has_advanced && self.stalled.take().is_some() {
             self.publish_state(self.restoring.tasks.is_empty());
         }
         self.shared.metrics.commits.fetch_add(1, Ordering::Relaxed);
+
+        // This does nothing unless a test has planted a panic.
         net::panics::failpoint("query");
 
         if self.purged.elapsed() >= self.shared.options.purge_interval {
@@ -218,6 +224,7 @@ impl ActiveTask {
             metadata.set_repartition_topic(topic, id);
         }
 
+        // The stream time is negative until the task has seen a record.
         let has_records = self.task.state.stream_time >= 0;
         for (store, has_changelog_records) in
             self.task.state.stores.iter_mut().zip(&self.has_changelog_records)
@@ -234,6 +241,8 @@ impl ActiveTask {
             }
         }
 
+        // Each entry of `committed` is the offset at which an input would resume, and whether the group has committed
+        // it.
         let has_moved = |index: &usize| self.task.position(*index).offset != self.committed[*index].0;
         let moved: Vec<_> = (0..self.inputs.len()).filter(has_moved).collect();
         // A punctuation changes the metadata without moving an offset.

@@ -18,11 +18,13 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 impl Worker {
     /// Returns whether a source topic has partitions that the tasks do not cover. A backlog needs only one request.
     pub(super) async fn check_partition_counts(&mut self, records: &[ConsumerRecord]) -> Result<bool> {
+        // Only windows and joins that depend on event-time order need the check.
         if !self.stages.iter().any(|stage| stage.needs_one_thread) {
             return Ok(false);
         }
 
-        // A check is due when a record lies beyond the end that its partition had before the last check.
+        // A check is due when a record lies beyond the end that its partition had before the last check. The topics in
+        // `own`, which the application writes itself, are not checked.
         let mut is_due = false;
         for partition_records in records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic) {
             let last = partition_records.last().expect("chunks have records");
@@ -45,6 +47,8 @@ impl Worker {
             .map(|input| input.topic.clone())
             .filter(|topic| !self.own.contains_key(&**topic));
         let sources = Vec::from_iter(BTreeSet::from_iter(sources));
+
+        // If the request fails or times out, processing goes on without the check.
         let Ok(Ok(topics)) = tokio::time::timeout(TIMEOUT, self.shared.admin.describe_topics(&sources)).await
         else {
             return Ok(false);

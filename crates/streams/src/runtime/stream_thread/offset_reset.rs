@@ -81,6 +81,8 @@ impl Worker {
             (self.consumer.beginning_offsets(&inputs).await?, self.consumer.end_offsets(&inputs).await?);
         for (input, offset) in failed {
             let (first, end) = (firsts[&input], ends[&input]);
+
+            // An offset within the range shows that the error has another cause.
             if (first..=end).contains(&offset) {
                 return Err(error.into());
             }
@@ -90,6 +92,8 @@ impl Worker {
             if self.reset_policy(&input)? == AutoOffsetReset::None {
                 return Err(Error::Config(format!("{problem}, and auto.offset.reset is none")));
             }
+
+            // The application's callback learns which offsets are skipped, and may return an error instead.
             (self.shared.options.on_lost)(&input, offset.0..first.0)?;
             tracing::warn!(application = self.shared.application_id(), "{problem}; continuing at {first}");
             self.consumer.seek(&input, first)?;

@@ -15,6 +15,9 @@ impl Worker {
     /// Checks the keys of `records`, which must not be empty and must all be from one partition.
     pub(super) fn check_placement(&self, records: &[ConsumerRecord]) -> Result<()> {
         let (topic, partition) = (&records[0].topic, records[0].partition);
+
+        // `reliance` says what the state needs of this topic: the default partitioner, if it is joined with a
+        // repartition topic, or else only the same partitioner as the topics that it is joined with.
         let Some(reliance) = self.relied_on.get(&**topic) else { return Ok(()) };
         let input = TopicPartition { topic: topic.clone(), partition };
         let Some(running) = self.owners.get(&input).and_then(|id| self.tasks.get(id)) else { return Ok(()) };
@@ -38,6 +41,8 @@ impl Worker {
                 return Err(Error::Topology(format!("a join would miss a key, because {}", problem())));
             }
             has_misplaced_key = true;
+
+            // Only the first misplaced key is logged.
             if self.shared.metrics.misplaced_keys.fetch_add(1, Ordering::Relaxed) == 0 {
                 tracing::warn!("results are right only if all producers agree: {}", problem());
             }

@@ -151,7 +151,9 @@ impl Worker {
         })
     }
 
-    /// Processes the buffered records and the punctuations of one stage, and updates the stage's [`Progress`].
+    /// Processes the buffered records and the punctuations of one stage, and updates the stage's [`Progress`]. `index`
+    /// is the stage's position in the plan. The groups of merged tasks up to `skipped`, which used up the previous
+    /// turn, process no records in this one.
     async fn process_stage(
         &mut self,
         (index, stage): (usize, &Stage),
@@ -174,6 +176,7 @@ impl Worker {
             has_backlog |= self.observe_arrivals(running, start);
         }
 
+        // The watermark is the timestamp of the next record that the stage will process, as far as it is known.
         let mut watermark = i64::MAX;
         for merged in tasks.chunks_mut(stage.merged_tasks()) {
             let group = Some((index, merged[0].id));
@@ -196,7 +199,8 @@ impl Worker {
                 watermark = watermark.min(timestamp);
                 has_backlog |= policy.now_ms - admitted_at >= BACKLOG_AGE.as_millis() as i64;
             }
-            // Changes of a store without a changelog leave no record in the outbox.
+            // Changes of a store without a changelog leave no record in the outbox. `advance_clock` returns whether a
+            // punctuation has run.
             running.changed |= running.task.advance_clock(policy.now_ms)?
                 && running.task.state.stores.iter().any(|store| !store.log().enabled);
             running.changed |= running.task.state.commit_requested || !running.task.state.outbox.is_empty();
@@ -234,6 +238,8 @@ impl Worker {
         now: Instant,
         turn: &mut Turn,
     ) -> Result<i64> {
+        // The gate says what the tasks' empty inputs may still deliver: records that are not fetched yet (`Lagging`),
+        // records from some timestamp on (`Watermark`), or nothing, because no input is empty (`Open`).
         let mut gate = tasks.iter().map(|running| self.gate(stage, running)).min().unwrap_or(Gate::Open);
 
         // The heap holds each task's next timestamp. The task with the oldest record runs until another task's record
@@ -271,6 +277,8 @@ impl Worker {
                     break;
                 }
 
+                // In a stage that reads its own output again, a new record must not run ahead of those that are still
+                // in that loop.
                 if stage.waits_for_loop
                     && policy.idle.is_some()
                     && !self.progress[stage.subtopology].admit_to_loop(next.timestamp, is_looped)
@@ -304,6 +312,9 @@ impl Worker {
         }
 
         self.shared.metrics.processed.fetch_add(processed, Ordering::Relaxed);
+
+        // The watermark is the timestamp of the record that has to wait, or the earliest that an empty input may
+        // deliver.
         Ok(waiting.unwrap_or(i64::MAX).min(match gate {
             Gate::Lagging if stage.is_merged => self.progress[stage.subtopology].last_timestamp,
             Gate::Lagging => 0,

@@ -105,6 +105,8 @@ impl Worker {
                 continue;
             }
 
+            // If the error handler is allowed to skip a record that the broker rejects, the record is sent with its
+            // task's id.
             let topic = self.open_topic(&record);
             let (result_of, observer) = (topic.is_skippable.then_some(running.id), topic.observer.clone());
             self.output.send(record, result_of, observer).await?;

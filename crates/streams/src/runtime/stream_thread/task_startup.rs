@@ -74,6 +74,9 @@ impl Worker {
                 // The offset of a reset is committed at once. Otherwise a restart would reset again, past the records
                 // that arrived in between.
                 running.awaits_first_commit |= reset_inputs.contains(input);
+
+                // If the application writes this input itself, the records before the start no longer count as in
+                // flight.
                 if let Some(sent) = self.own.get_mut(&*input.topic) {
                     sent.mark_read(input.partition.0, starts[input].plus(-1));
                 }
@@ -127,7 +130,7 @@ impl Worker {
         Ok(task)
     }
 
-    /// Starts a task from its last commit.
+    /// Starts a task from its last commit. `start` gives the offset at which each input begins.
     fn begin(&mut self, id: TaskId, start: impl Fn(&TopicPartition) -> Offset) -> Result<ActiveTask> {
         let mut task = self.instantiate(id)?;
         let committed = &self.restoring.committed;
@@ -145,8 +148,9 @@ impl Worker {
         let metadata = CommitMetadata::of_task(&inputs, committed);
         task.state.closed = metadata.close_times();
 
-        // Only under at-least-once can a changelog be ahead of the committed offsets. Offsets that a tool has set
-        // say nothing about the state.
+        // A store without a committed stream time derives it from its restored records, up to a limit. Only under
+        // at-least-once can a changelog be ahead of the committed offsets. Offsets that a tool has set (`is_foreign`)
+        // have no metadata, and say nothing about the state. A partition time is negative if it is unknown.
         let is_foreign =
             inputs.iter().filter_map(|input| committed.get(input)).all(|offset| offset.metadata.is_empty())
                 && !self.shared.has_provenance(id, Provenance::EarlierRelease);
@@ -163,6 +167,7 @@ impl Worker {
             }
         }
 
+        // If the task has async operators, their calls may overlap from here on.
         task.overlap_calls();
         task.start(now())?;
         let has_changelog_records = task.state.stores.iter().map(|store| {
