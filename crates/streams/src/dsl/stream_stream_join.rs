@@ -82,8 +82,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         self.join_as((true, is_outer), other, windows, Some(Arc::new(matches)), Arc::new(join))
     }
 
-    /// Adds the nodes and stores of a join. `emits_unmatched` selects the sides (left, right) whose unmatched records are
-    /// emitted.
+    /// Adds the nodes and stores of a join. `emits_unmatched` selects the sides (left, right) whose unmatched records
+    /// are emitted. `matches`, if set, is a further condition on the two values.
     fn join_as<R: DefaultSerde, J: 'static>(
         &self,
         emits_unmatched: (bool, bool),
@@ -102,7 +102,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let mut graph = self.place.graph.lock();
         let names = JoinNames::generate(&mut graph, given, emits_unmatched);
 
-        // Define a window store per side, and for left and outer joins the store of unmatched records.
+        // Define a window store per side (0 is the left), and for left and outer joins the store of unmatched records.
+        // An eager join needs no such store, because it emits an unmatched record at once.
         let materialized = next.store(StoreUse::Join).unwrap_or_default();
         let base = materialized.name.as_deref();
         let store = |side| window_store(&names.window_store(side, base), &materialized, windows);
@@ -142,12 +143,16 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
             outer_store: outer_store.map(|outer_store| outer_store.store),
             make,
         };
+
+        // A join that emits unmatched records accepts null keys.
         let node = nodes.into_graph_node(emits_unmatched.0 || emits_unmatched.1);
         let node = graph.add_below(&[left.place.node, right.place.node], node);
         drop(graph);
 
         let mut place = left.place.at(node, names.merge);
         place.sources = sources;
+
+        // The result needs no repartitioning, keeps the key serde, and has no value serde yet.
         KStream::new(place, false, Some(keys), None)
     }
 }
@@ -401,6 +406,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         })
     }
 
+    /// Joins a record of this side with the other side's stored records.
     fn process(&mut self, context: &mut Context<'_>, flow: &Flow<'_>) -> Result<(), BoxError> {
         let time = flow.timestamp;
         // Both sides advance both stores, so the join has one stream time.
@@ -419,6 +425,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
             }
         };
 
+        // Only a record that is not behind the stream time can have closed windows.
         if time == stream_time {
             self.emit_unmatched(context, flow, stream_time)?;
         }
@@ -436,6 +443,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         let is_late = is_closed && (!found || from < self.other.oldest(context));
         context.state.late += u64::from(is_late);
         for (start, other, _) in partners {
+            // The partner has a match now, so it no longer waits in the store of unmatched records.
             self.remove_unmatched(context, &bytes, (&other, start), time)?;
             let joined = (self.side.join)(Some(value), Some(&other));
             context.forward(&flow.with_value(Some(&joined)).at(time.max(start)))?;
@@ -452,6 +460,8 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
             return context.forward(&flow.with_value(Some(&unmatched_result)));
         }
 
+        // Lower this side's bound on the timestamps of the unmatched records, and store the record until its window
+        // closes.
         let oldest = &mut context.state.joins.entry(self.side.id.clone()).or_default().0;
         let oldest = &mut oldest[usize::from(self.side.is_left)];
         *oldest = time.min(*oldest);
@@ -508,6 +518,10 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
         stream_time: i64,
     ) -> Result<(), BoxError> {
         let Some((index, topic)) = &self.outer_store else { return Ok(()) };
+
+        // `oldest` holds a lower bound on the timestamps of the unmatched records, for the right and the left side.
+        // `open_from` gives the lowest timestamp whose window of the given length is still open. A scan stops when its
+        // callback returns false.
         let JoinWindows { before, after, grace, .. } = self.side.windows;
         let oldest = &mut context.state.joins.entry(self.side.id.clone()).or_default().0;
         let store = context.state.stores[*index].key_value();
@@ -667,6 +681,9 @@ fn self_join<K: 'static, V: 'static, R: 'static, J: 'static>(
                 (value as &dyn std::any::Any).downcast_ref()
             }
             let self_match = join(Some(value), as_right(value));
+
+            // A record at or beyond the edge of the retention gets no match with itself, so that match counts as
+            // emitted.
             let mut emitted_self_match = time <= stream_time - retention + 1;
             let key = store.key(key)?;
             let near = |before: i64, after: i64| (time - before).max(0)..=(time + after).max(0);
