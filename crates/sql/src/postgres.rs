@@ -138,6 +138,7 @@ pub(crate) async fn serve(
         let (server, access, budget, cancellations) =
             (server.clone(), access.clone(), budget.clone(), cancellations.clone());
         connections.spawn(async move {
+            // A login that times out or fails ends the connection, and so does a cancel request.
             let Ok(Some(mut client)) = tokio::time::timeout(
                 LOGIN_TIMEOUT,
                 startup::log_in(stream, &access, &budget, &cancellations),
@@ -149,6 +150,8 @@ pub(crate) async fn serve(
 
             if cancellations.lock().len() >= sessions_max() {
                 let message = "too many connections: close some, or raise the server's limit of open files";
+
+                // 53300 is PostgreSQL's SQLSTATE for too many connections.
                 return client.outgoing.fail(&Failure::new("53300", message)).await;
             }
 

@@ -144,7 +144,8 @@ struct Prompt {
     scripts: Vec<String>,
 }
 
-/// Runs the prompt until the user exits or all statements have run. Returns false if a statement failed.
+/// Runs the prompt against the server at `url`, until the user exits or all statements have run. Returns false if the
+/// prompt could not run, or if a statement of `--execute` or `--file` failed.
 pub async fn run(arguments: Arguments, url: &str) -> bool {
     let server = match Address::parse(url) {
         Ok(server) => server,
@@ -197,6 +198,8 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
             "" => continue,
             "exit" | "quit" => return true,
             "help" => outln!("{HELP}"),
+
+            // These escape sequences clear the screen and move the cursor to its top.
             "clear" => print!("\x1b[2J\x1b[H"),
             "version" => outln!("{}", env!("CARGO_PKG_VERSION")),
             "output json" => prompt.output = Output::Json,
@@ -212,6 +215,8 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
                 let file = line.trim()["run script ".len()..].trim_matches([' ', ';', '\'', '"']);
                 prompt.run_text(&format!("RUN SCRIPT '{}';", file.replace('\'', "''"))).await;
             }
+
+            // `run_text` prints its own errors, and the prompt continues after them.
             _ => drop(prompt.run_text(&line).await),
         }
 
@@ -427,8 +432,10 @@ impl Prompt {
         request
     }
 
-    /// Prints the rows of a query as they arrive. Ctrl-C ends a push query.
+    /// Sends a query's `request` to the REST endpoint `path`, and prints the rows as they arrive. Ctrl-C ends a push
+    /// query, and at the interactive prompt any query.
     async fn print_rows(&mut self, path: &str, request: Json, is_push_query: bool) -> Result<()> {
+        // A file format, such as CSV or Parquet, can hold the result of only one query.
         if self.output.is_file() && std::mem::replace(&mut self.has_exported, true) {
             return Err(Error::statement(ONE_QUERY));
         }

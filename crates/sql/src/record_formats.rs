@@ -242,7 +242,7 @@ pub(crate) fn prefixed<'a>(
     }
 }
 
-/// Refuses columns that the format cannot hold.
+/// Refuses columns that the format cannot hold. `is_key` says whether they are the columns of a key or of a value.
 pub(crate) fn check(encoding: &Encoding, columns: &[Field], is_key: bool) -> Result<()> {
     let format = encoding.format;
     let shown = || {
@@ -290,6 +290,8 @@ pub(crate) fn check(encoding: &Encoding, columns: &[Field], is_key: bool) -> Res
         _ => {}
     }
 
+    // `wrap` says whether a single column is wrapped in a record. `wraps` returns whether the format allows the
+    // unwrapped form, and whether it allows the wrapped form.
     match encoding.wrap {
         Some(false) if is_key && matches!(columns, [Field { kind: SqlType::Struct(_), .. }]) => Ok(()),
         Some(_) if columns.len() != 1 && !is_key => {
@@ -302,7 +304,7 @@ pub(crate) fn check(encoding: &Encoding, columns: &[Field], is_key: bool) -> Res
     }
 }
 
-/// The codec for these columns of a topic.
+/// Returns the codec for these columns of a topic's keys (`is_key`) or values.
 pub(crate) fn codec(
     encoding: &Encoding,
     columns: &[Field],
@@ -311,6 +313,8 @@ pub(crate) fn codec(
     schemas: &SchemasRef,
 ) -> Result<Box<dyn Codec>> {
     check(encoding, columns, is_key)?;
+
+    // A captured table is one whose topic holds a database's change events. Its keys may be JSON or Avro.
     if encoding.is_captured_key {
         return Ok(Box::new(envelopes::CapturedKey(Readers::new(schemas))));
     }

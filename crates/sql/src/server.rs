@@ -203,7 +203,8 @@ impl Server {
         Self::start(options, schema_registry::Registry::Absent, functions).await
     }
 
-    /// Connects to the cluster, replays the command topic, and starts the queries and the background tasks.
+    /// Connects to the cluster, replays the command topic, and starts the queries and the background tasks. A registry
+    /// URL in the properties replaces `registry`. `functions` are the Rust functions that statements may call.
     async fn start(
         mut options: Options,
         mut registry: schema_registry::Registry,

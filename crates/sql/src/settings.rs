@@ -159,7 +159,7 @@ impl With {
         Ok(encoding)
     }
 
-    /// Applies the clause's options for a registered schema.
+    /// Applies the clause's options for a registered schema to the encoding of the keys (`is_key`) or values.
     fn schema(&self, is_key: bool, encoding: &mut Encoding) -> Result<()> {
         let part = if is_key { "KEY" } else { "VALUE" };
         let format = encoding.format;

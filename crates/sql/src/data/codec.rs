@@ -60,7 +60,8 @@ fn put_all(out: &mut Vec<u8>, tag: u8, values: &[Value]) {
     values.iter().for_each(|value| put(out, value));
 }
 
-/// Appends a value with its tag.
+/// Appends a value with its tag, which is one byte that names the type. A boolean is only a tag: 1 for false, 2 for
+/// true.
 pub(crate) fn put(out: &mut Vec<u8>, value: &Value) {
     match value {
         Value::Null => out.push(0),

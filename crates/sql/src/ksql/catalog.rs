@@ -215,7 +215,8 @@ impl Catalog {
         self.sources.insert(source.name.clone(), Arc::new(source));
     }
 
-    /// The columns that a statement declares.
+    /// Checks the columns that a statement declares for a stream or table, and returns them with the key columns
+    /// first.
     fn columns(&self, elements: &[Element], kind: Kind) -> Result<Schema> {
         let mut columns: Vec<Column> = Vec::new();
         for Element { name, kind: declared, constraint, at } in elements {
@@ -269,7 +270,8 @@ impl Catalog {
         Ok(Schema(columns))
     }
 
-    /// The source that `CREATE STREAM` or `CREATE TABLE` without a query declares.
+    /// Returns the source that `CREATE STREAM` or `CREATE TABLE` without a query declares. `sql` is the statement's
+    /// text.
     pub(crate) fn declared(&self, create: &Create, properties: &Properties, sql: &str) -> Result<Source> {
         let with = With::read(&create.settings)?;
         let Create { kind, name, .. } = create;
@@ -278,6 +280,8 @@ impl Catalog {
             Error::statement("Missing required property \"KAFKA_TOPIC\" which has no default value.")
         })?;
 
+        // The server may have inferred a table's columns and formats from its topic. In this function, a `true`
+        // argument selects the record's key, and `false` its value.
         let (schema, mut key, mut value) = match &self.inferred_table {
             Some(table) => (
                 self.columns(&crate::syntax::parser::elements(&table.columns)?, *kind)?,
@@ -293,7 +297,8 @@ impl Catalog {
             }
         };
 
-        // Without a schema id in the statement, records are read with the subject's latest schema as of now.
+        // For a format that uses the schema registry: without a schema id in the statement, records are read with the
+        // subject's latest schema as of now.
         for (encoding, is_key) in [(&mut key, true), (&mut value, false)] {
             if encoding.format.registers().is_some() && encoding.schema_id.is_none() {
                 encoding.reader_id = match self.schemas.0.latest(&subject(&topic, is_key)) {

@@ -119,7 +119,11 @@ impl Engine {
         Ok(statements(&sql)?.into_iter().map(with_text).collect())
     }
 
-    /// Executes a statement. `now` is the wall-clock time.
+    /// Executes a statement, whose text is `sql`. `now` is the wall-clock time in milliseconds, for the timestamp of
+    /// an inserted record.
+    ///
+    /// TERMINATE, PAUSE and RESUME without an id apply to all queries. A statement that the engine does not execute
+    /// itself, such as SELECT or SHOW, is handed back as `Effect::Ask`.
     pub(crate) fn execute(&mut self, statement: &Statement, sql: &str, now: i64) -> Result<Effect> {
         self.check_statement(statement)?;
         match statement {
@@ -252,6 +256,8 @@ impl Engine {
             let kind = self.catalog.resolve(&element.kind)?;
             changed.schema.0.push(Column { name: element.name.clone(), kind, role: Role::Value });
         }
+
+        // The value format must be able to hold the new columns (`false`: these are not key columns).
         check(&changed.value, &changed.schema.values(), false)?;
 
         self.catalog.insert(changed);
@@ -391,7 +397,8 @@ impl Engine {
         self.check_settings(create, &source)?;
         check_replaceable(known.as_deref(), &source)?;
 
-        // The new plan must be able to read what the old plan has stored.
+        // The new plan must be able to read what the old plan has stored. A statement that is replayed from an older
+        // format of the command topic is exempt from the checks that are newer than that format.
         if !self.catalog.is_legacy()
             && old.as_ref().is_some_and(|id| self.queries[id].planned.state != planned.state)
         {
@@ -409,6 +416,8 @@ impl Engine {
             )));
         }
 
+        // As in ksqlDB, a query's id starts with the initials of CREATE STREAM AS SELECT or CREATE TABLE AS SELECT. A
+        // replacement keeps the old id.
         let prefix = if *kind == Kind::Stream { "CSAS" } else { "CTAS" };
         let id = old.unwrap_or_else(|| self.new_id(&format!("{prefix}_{name}")));
         self.catalog.insert(source);
@@ -468,6 +477,8 @@ impl Engine {
         self.start(id, target, planned, sql)
     }
 
+    /// Executes DROP STREAM or DROP TABLE, which fails while a query reads the source. With `delete_topic`, the
+    /// returned effect tells the caller to delete the topic too.
     fn drop(&mut self, kind: Kind, name: &str, if_exists: bool, delete_topic: bool) -> Result<Effect> {
         if if_exists && !self.catalog.sources.contains_key(name) {
             return Ok(Effect::Done(format!("{} {name} does not exist.", capitalize(kind.word()))));

@@ -41,7 +41,8 @@ pub(crate) fn target<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a Source>
     )))
 }
 
-/// Builds a record from the values. Its timestamp is ROWTIME if given, and otherwise `now`.
+/// Builds a record from the values. Empty `columns` stand for all columns of the source, and a column that is not
+/// named is null. The record's timestamp is ROWTIME if given, and otherwise `now`.
 pub(crate) fn record(source: &Source, columns: &[String], values: &[Expression], now: i64) -> Result<Record> {
     let name = &source.name;
     if source.is_read_only {
@@ -94,9 +95,12 @@ pub(crate) fn record(source: &Source, columns: &[String], values: &[Expression],
         let compiled = compile_as(value, &[], &kind).map_err(|error| {
             Error::statement(format!("Failed to insert into {}: {}", quoted(column), error.message))
         })?;
-        // Discards the evaluation errors that other statements have left on this thread.
+        // Evaluation records its errors per thread, and `problems` takes them. This call discards those that other
+        // statements have left.
         problems();
         let stored = compiled.evaluate(&[]);
+
+        // This fails if the evaluation has exceeded the budget of one row.
         crate::budget::check()?;
 
         // Coercing a literal to its column's type may drop its fraction, but nothing else.

@@ -214,6 +214,8 @@ impl<'a> Context<'a> {
                             is_empty = false;
                             decoder.decode(&record, self.resources.problems)?.map_or(Ok(()), &mut *sink)
                         })?;
+
+                        // The table of an aggregate without GROUP BY has an initial row until its query writes one.
                         decoder.initial_row().filter(|_| is_empty).map_or(Ok(()), |row| sink(&row))
                     })))
                 };
@@ -232,12 +234,16 @@ impl<'a> Context<'a> {
                 return Ok(pipelines);
             }
             Node::Values(rows) => Box::new(|sink| rows.iter().try_for_each(|row| sink(row))),
+
+            // The other operators, such as sorts, joins and aggregates, open their own inputs, and so start a new
+            // pipeline.
             _ => Box::new(|sink| lowering::run(self, plan, sink)),
         };
         Ok(vec![pipeline(source)])
     }
 
-    /// Calls `work` for each pipeline of a plan, with its share of the operator's memory.
+    /// Calls `work` for each pipeline of a plan, with the pipeline's share of the operator's memory in bytes. Several
+    /// pipelines get a thread each, and the failure of one cancels the others.
     fn in_parallel<T: Send>(
         &'a self,
         plan: &'a Plan,

@@ -41,6 +41,8 @@ pub(crate) fn completed(
     for (encoding, role) in [(value, Role::Value), (&*key, Role::Key)] {
         let is_key = role == Role::Key;
         let is_declared = declared.0.iter().any(|column| column.role == role);
+
+        // Only a format that uses the schema registry has columns to infer.
         if encoding.format.registers().is_none() {
             continue;
         }
@@ -74,6 +76,7 @@ pub(crate) fn completed(
         columns.splice(place..place, found);
     }
 
+    // An unwrapped key is the value of its only column, rather than a record around that column.
     if is_whole_message {
         key.wrap = Some(false);
     }
@@ -96,6 +99,7 @@ fn check_declared_key(
     topic: &str,
     schemas: &SchemasRef,
 ) -> Result<bool> {
+    // Without a registered key schema that has a SQL type, there is nothing to compare with.
     let subject = subject(topic, true);
     let Some((_, schema)) = schemas.0.latest(&subject)? else { return Ok(false) };
     let Ok(theirs) = infer(&schema, encoding.full_name.as_deref()) else { return Ok(false) };
@@ -112,6 +116,7 @@ fn check_declared_key(
         _ => true,
     };
 
+    // A wrapped key is a record with one field for each column. An unwrapped key is the value of its only column.
     let is_wrapped = encoding.is_wrapped(columns.len(), true);
     if is_readable(&if is_wrapped { SqlType::Struct(columns.into()) } else { columns[0].kind.clone() }) {
         return Ok(false);

@@ -211,7 +211,7 @@ impl Guard {
     }
 }
 
-/// Plans a query.
+/// Plans a persistent or push query whose results go to `target`.
 pub(crate) fn plan(
     query: &Query,
     catalog: &Catalog,
@@ -225,6 +225,7 @@ pub(crate) fn plan(
         ));
     }
 
+    // An empty list means that all columns are decoded.
     let used_columns = match &query.from.from {
         From::Source(name) if let Ok(source) = catalog.source(name) => source::used_columns(query, source),
         _ => Vec::new(),
@@ -249,6 +250,8 @@ pub(crate) fn plan(
             plan_version: catalog.plan_version(),
         },
     };
+
+    // The outermost SELECT has no enclosing WITH clauses, and no outer query that limits its row numbers.
     let (relation, projection) = planner.select(query, &[], is_client, None)?;
     planner.finish(relation, &projection, target)
 }
@@ -272,6 +275,10 @@ impl Planner<'_> {
         }
 
         self.guard.computes_table.store(output.is_table(), Ordering::Relaxed);
+
+        // The output order says across which partitions the results are written in timestamp order: all of the
+        // application, those of a thread, or those of a task. `is_partitioned` means that PARTITION BY has changed the
+        // key.
         let writes_stream = !output.is_table() && !matches!(target, Target::Client(_));
         let output_order = if self.merges_partitions || writes_stream && output.is_partitioned {
             streams::OutputOrder::Application
@@ -326,8 +333,8 @@ impl Planner<'_> {
         })
     }
 
-    /// Plans all steps up to the projection. `named` holds the queries of enclosing WITH clauses, and `top` is the greatest row
-    /// number that the outer query keeps.
+    /// Plans all steps up to the projection. `named` holds the queries of enclosing WITH clauses, `is_client` says
+    /// that the rows go directly to a client, and `top` is the greatest row number that the outer query keeps.
     fn select(
         &mut self,
         query: &Query,
@@ -362,6 +369,8 @@ impl Planner<'_> {
             return Err(Error::statement("KSQL does not support persistent queries on windowed tables."));
         }
 
+        // A table's old rows pass the filter again when they are retracted. The filter and its functions therefore
+        // become row rules, which CREATE OR REPLACE compares, and a function whose result can change gets a note.
         if let Some(filter) = &query.filter {
             let (resolved, condition) = relation.output.scope.condition(filter, "WHERE", self.catalog)?;
             if relation.output.is_table() {
@@ -420,8 +429,9 @@ impl Planner<'_> {
         Ok(relation)
     }
 
-    /// Plans a stream, a table, or the result of a query in parentheses or of a WITH clause. `filter` is the WHERE
-    /// clause of the query that reads the relation.
+    /// Plans a stream, a table, or the result of a query in parentheses or of a WITH clause. `named` holds the queries
+    /// of the WITH clauses in scope. `window_size` is that of a join's left side, if this relation is the right side.
+    /// `filter` is the WHERE clause of the query that reads the relation.
     fn relation(
         &mut self,
         from: &Named,
@@ -458,6 +468,7 @@ impl Planner<'_> {
             },
         };
 
+        // A subquery's rows do not go to a client (`false`).
         let alias = from.alias.as_deref().unwrap_or(name);
         let (relation, projection) =
             self.select(query, named, false, ranking::greatest_number(query, alias, filter))?;
@@ -465,7 +476,8 @@ impl Planner<'_> {
             self.notes.insert(aggregate::NO_INITIAL_ROW.to_owned());
         }
 
-        // The rows of a subquery may be stored, so its SELECT list becomes part of the row rules.
+        // The rows of a subquery may be stored, so its SELECT list becomes part of the row rules, which CREATE OR
+        // REPLACE compares.
         for item in &query.select {
             if let SelectItem::AllFields { value } | SelectItem::One { value, .. } = item {
                 self.pin_functions(value);

@@ -127,6 +127,8 @@ pub(crate) fn define(create: &CreateFunction, catalog: &Catalog, sql: &str) -> R
         message: format!("{} RETURNS {result}: {}", create.name, error.message),
         ..error
     };
+
+    // A numeric body is cast to the declared numeric type, even if that is narrower.
     let is_number =
         compile(&body, &scope.kinds()).is_ok_and(|body| body.kind.is_some_and(|kind| kind.is_number()));
     let body =

@@ -113,13 +113,16 @@ pub(super) fn parse(sql: &str, parameters: Vec<Expression>) -> Result<Command> {
     parse_uncataloged(sql, parameters)
 }
 
-/// Parses anything but a query of `pg_catalog`.
+/// Parses anything but a query of `pg_catalog`. `parameters` are the values of `$1`, `$2` and so on. Session commands
+/// are recognized by their first words, and everything else is parsed in ksqlDB's dialect.
 pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Result<Command> {
     let all: Vec<Token> = tokens(sql)?
         .into_iter()
         .map(|placed| placed.token)
         .filter(|token| !matches!(token, Token::End | Token::Symbol(";")))
         .collect();
+
+    // In `words`, a token that is not a word, such as a dot, a parenthesis or a literal, is the empty string.
     let word =
         |token: &Token| if let Token::Word(word) = token { word.to_lowercase() } else { String::new() };
     let words: Vec<String> = all.iter().take(8).map(word).collect();
@@ -145,6 +148,8 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
         ["rollback", "to", _, ..] => Command::Savepoint(Savepoint::RollBack(last_name())),
         ["close", "all"] => Command::NoOp("CLOSE CURSOR ALL"),
         ["unlisten", _] => Command::NoOp("UNLISTEN"),
+
+        // The server has no advisory locks, so `SELECT pg_advisory_unlock_all()` has nothing to release.
         ["select", "pg_advisory_unlock_all", "", ""] => return parse("SELECT ''", Vec::new()),
         ["reset", "session", "authorization"] => Command::Set("role".to_owned(), None),
         ["set", "role", _]
@@ -181,6 +186,8 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
             );
         }
         ["show", name] => Command::Show(name.to_owned()),
+
+        // `SELECT pg_catalog.name()` and `SELECT current_user` and the like become calls of the session's functions.
         ["select", "pg_catalog", "", name, "", ""]
         | ["select", name @ ("current_catalog" | "current_schema" | "current_user" | "session_user")] => {
             return parse(&format!("SELECT {name}() AS {name}"), Vec::new());

@@ -98,6 +98,8 @@ pub(super) async fn run(
             Ok(Some(message)) => message,
             Err(failure) => return connection.outgoing.fail(&failure).await,
         };
+
+        // A simple query and a Sync end a query cycle, which `finish` answers with ReadyForQuery.
         let ends_cycle = matches!(message, Frontend::Query(_) | Frontend::Sync(_));
         if is_skipping && !ends_cycle {
             continue;
@@ -152,6 +154,7 @@ impl Connection {
         parameters: impl IntoIterator<Item = (String, String)>,
         (pid, secret): (i32, i32),
     ) -> Result<()> {
+        // Only standard SQL has time zones other than UTC.
         self.settings.default_time_zone = (self.dialect == Dialect::Standard).then(Default::default);
         for (name, value) in parameters {
             let is_setting = ["statement_timeout", "application_name", "TimeZone", "timezone"]
@@ -185,6 +188,8 @@ impl Connection {
                 .push(Backend::ParameterStatus(ParameterStatus::new(name.to_owned(), value.to_owned())))?;
         }
         self.outgoing.push(Backend::BackendKeyData(BackendKeyData::new(pid, SecretKey::I32(secret))))?;
+
+        // `true` ends the query cycle, which sends ReadyForQuery.
         self.finish(Ok(()), true).await
     }
 
@@ -238,6 +243,8 @@ impl Connection {
         }
     }
 
+    /// Handles one message of the simple or the extended query protocol. A portal is a prepared statement with its
+    /// bound parameters. The caller reports errors, and answers Sync with ReadyForQuery.
     async fn handle(&mut self, message: Frontend) -> Result<()> {
         match message {
             Frontend::Query(query) => self.simple_query(&query.query).await,
@@ -252,18 +259,24 @@ impl Connection {
                 insert(&mut self.portals, bind.portal_name, portal, Portal::size)?;
                 self.outgoing.push(Backend::BindComplete(BindComplete::new()))
             }
+
+            // The target type of Describe and Close is `S` for a prepared statement, and `P` for a portal.
             Frontend::Describe(describe) if describe.target_type == b'S' => {
                 self.describe_statement(describe.name.as_deref()).await
             }
             // A portal is out of the map while it runs, so that an error or a cancellation drops its query.
             Frontend::Describe(describe) => {
                 let (name, mut portal) = self.take_portal(describe.name)?;
+
+                // `true` sends NoData for a portal without rows.
                 self.describe_portal(&mut portal, true).await?;
                 self.portals.insert(name, portal);
                 Ok(())
             }
             Frontend::Execute(execute) => {
                 let (name, mut portal) = self.take_portal(execute.name)?;
+
+                // A limit of 0 stands for all rows.
                 self.execute(&mut portal, usize::try_from(execute.max_rows).ok().filter(|rows| *rows > 0))
                     .await?;
                 self.portals.insert(name, portal);
@@ -308,12 +321,16 @@ impl Connection {
         } else {
             crate::syntax::parser::split(sql)?
         };
+
+        // With fewer than two statements, the whole text is run as one. That includes an empty query, and a query of
+        // `pg_catalog`, which is not split.
         if pieces.len() < 2 {
             pieces = std::iter::once(0..sql.len()).collect();
         }
 
         let mut pieces = pieces.into_iter().peekable();
         while let Some(piece) = pieces.next() {
+            // Consecutive definitions in one message form one transaction, even without BEGIN.
             self.transaction.is_continued = self.dialect == Dialect::Standard
                 && pieces
                     .peek()
@@ -322,6 +339,8 @@ impl Connection {
             let start = piece.start;
             let outcome = async {
                 let mut portal = Portal::simple(&sql[piece], self.dialect)?;
+
+                // `false`: a simple query gets no NoData message for a statement without rows.
                 self.describe_portal(&mut portal, false).await?;
                 self.execute(&mut portal, None).await
             };

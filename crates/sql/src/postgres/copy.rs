@@ -17,7 +17,7 @@ pub(super) struct CopyFormat {
 }
 
 impl CopyFormat {
-    /// Reads the options, with or without parentheses.
+    /// Reads the options of COPY, with or without parentheses.
     pub(super) fn parse(words: &mut Words<'_>) -> Result<Self> {
         let mut format = "text".to_owned();
         let mut has_header = false;
@@ -30,6 +30,7 @@ impl CopyFormat {
                 "csv" | "binary" => format = option,
                 "format" => format = words.next().ok_or_else(syntax_error)?.to_lowercase(),
                 "header" => {
+                    // HEADER without a value means true.
                     has_header =
                         words.take_any(&["true", "on", "1"]) || !words.take_any(&["false", "off", "0"])
                 }

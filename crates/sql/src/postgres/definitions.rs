@@ -79,6 +79,9 @@ impl Connection {
         let savepoints = &mut self.transaction.savepoints;
         let definitions = &mut self.session.definitions;
         let (Savepoint::Set(name) | Savepoint::Release(name) | Savepoint::RollBack(name)) = command;
+
+        // PostgreSQL truncates identifiers to 63 bytes. Each savepoint holds its name and the number of definitions
+        // that were pending when it was set.
         let name = &name[..name.floor_char_boundary(63)];
 
         match (command, savepoints.iter().rposition(|(known, _)| known == name)) {

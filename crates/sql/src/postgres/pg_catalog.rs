@@ -104,7 +104,8 @@ fn type_name(column: &Column) -> String {
     }
 }
 
-/// Answers a catalog query. `sources` are the streams and tables that the user may see.
+/// Answers a catalog query. `sources` are the streams and tables that the user may see. Results that psql reads by
+/// position have `c` as every column's name.
 pub(super) fn respond(sql: &str, parameters: &[Expression], sources: &[Arc<Source>]) -> Result<Listing> {
     let request = Request { sql: normalized(sql), parameters };
     let has = |text: &str| request.sql.contains(text);
@@ -120,6 +121,7 @@ pub(super) fn respond(sql: &str, parameters: &[Expression], sources: &[Arc<Sourc
     Ok(match () {
         // psql: \dt and \d.
         () if has(r#"n.nspname as "Schema", c.relname as "Name""#) => {
+            // Every source is listed as a table (relkind `r`), so a query for other kinds gets no rows.
             let listed = named.filter(|_| has("relkind IN ('r'"));
             Listing::new(
                 "Schema,Name,Type,Topic",
@@ -132,6 +134,7 @@ pub(super) fn respond(sql: &str, parameters: &[Expression], sources: &[Arc<Sourc
             named.map(|source| [oid(source), "public".to_owned(), source.name.clone()]),
         ),
         () if has("SELECT c.relchecks, c.relkind") => {
+            // These are the flags of an ordinary, permanent table that has no checks, indexes, rules or triggers.
             let row = by_oid("c.oid")
                 .map(|_| ["0", "r", "f", "f", "f", "f", "f", "f", "f", "", "0", "", "p", "d", NULL]);
             Listing::new(&["c"; 15].join(","), row)
@@ -157,6 +160,8 @@ pub(super) fn respond(sql: &str, parameters: &[Expression], sources: &[Arc<Sourc
         () if has(r#"d.datname as "Name""#) => Listing::new("Name", [["ottla"]]),
         // JDBC: getTables, getColumns, getPrimaryKeys and getSchemas.
         () if has("TABLE_TYPE") && has("pg_catalog.pg_class") => {
+            // The driver writes a filter by table type as `AND (false OR …)`. Sources are listed unless that filter
+            // leaves out tables.
             let listed = named.filter(|_| !has("AND (false") || has("c.relkind = 'r' AND n.nspname !~"));
             Listing::new(
                 "TABLE_CAT,TABLE_SCHEM,TABLE_NAME,TABLE_TYPE,REMARKS,TYPE_CAT,TYPE_SCHEM,TYPE_NAME,SELF_REFERENCING_COL_NAME,REF_GENERATION",
@@ -195,6 +200,9 @@ fn jdbc_columns<'a>(request: &Request<'_>, sources: impl Iterator<Item = &'a Arc
             let modifier = pg_type.modifier.to_string();
             let size = pg_type.size.to_string();
             let number = number.to_string();
+
+            // The values are in the order of the column names below. Every column is nullable, has no default, and is
+            // of a base type (`b`).
             let row: [&str; 16] = [
                 "ottla",
                 "public",

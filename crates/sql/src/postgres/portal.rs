@@ -56,6 +56,7 @@ impl Prepared {
         self.sql.len() + size_of_val(&self.parameter_types[..])
     }
 
+    /// Handles Bind: returns a portal that runs this statement with the message's parameter values.
     pub(super) fn bind(&self, bind: &Bind, dialect: Dialect) -> Result<Portal> {
         if bind.parameters.len() != self.parameter_types.len() {
             let (given, needed) = (bind.parameters.len(), self.parameter_types.len());
@@ -65,6 +66,8 @@ impl Prepared {
             ));
         }
 
+        // Standard SQL takes each parameter as its type and text, in `arguments`. ksqlDB's dialect takes it as an
+        // expression, in `parameters`.
         let (mut parameters, mut arguments) = (Vec::new(), Vec::new());
         for (index, (oid, bytes)) in self.parameter_types.iter().zip(&bind.parameters).enumerate() {
             let (bytes, is_binary) = (bytes.as_deref(), is_binary(&bind.parameter_format_codes, index));
@@ -191,12 +194,15 @@ impl Connection {
         Ok(Prepared { sql, parameter_types: types, described: None })
     }
 
+    /// Handles Parse, and settles the type of each parameter. `types` are the OIDs that the client has given, where 0
+    /// leaves a type unspecified.
     pub(super) async fn prepare(&mut self, sql: String, mut types: Vec<u32>) -> Result<Prepared> {
         sql.clone_into(&mut self.sql);
         if self.dialect == Dialect::Standard {
             return self.prepare_standard(sql, types).await;
         }
 
+        // `row_counts` are the indexes of the parameters that follow LIMIT or OFFSET.
         let (count, row_counts) = command::parameters(&sql);
         types.resize(types.len().max(count), 0);
         if let Some(index) = types.iter().position(|oid| !is_unspecified(*oid) && kind_of(*oid).is_none()) {
@@ -217,7 +223,8 @@ impl Connection {
             self.refresh_session().await?;
             let engine = self.server.engine_for(query, &self.session).await?;
             // If the query cannot be planned with placeholders, the untyped parameters are text. Any error is reported
-            // when the query runs.
+            // when the query runs. The closure shows no source in `information_schema`, whose rows are not needed
+            // here.
             if let Ok((plan, _)) =
                 crate::ksql::pull_plan::bind(query, &engine.catalog, &engine.properties, &|_| false)
             {
@@ -231,6 +238,8 @@ impl Connection {
         Ok(Prepared { sql, parameter_types: types, described: None })
     }
 
+    /// Handles Describe for a prepared statement: sends the types of its parameters, and the columns of its result or
+    /// NoData. Queries are planned with placeholders for their parameters, but not run.
     pub(super) async fn describe_statement(&mut self, name: Option<&str>) -> Result<()> {
         let (sql, types) =
             self.statement(name).map(|prepared| (prepared.sql.clone(), prepared.parameter_types.clone()))?;
@@ -239,6 +248,8 @@ impl Connection {
         self.sql.clone_from(&sql);
         self.refresh_session().await?;
 
+        // The `false` of `request` says that the query is only planned. The closure shows no source in
+        // `information_schema`, whose rows are not needed here.
         let shape = match &command {
             Command::Standard(query, Destination::Client) => {
                 let nulls = nulls(&types);
@@ -260,6 +271,8 @@ impl Connection {
         };
 
         self.outgoing.push(Backend::ParameterDescription(ParameterDescription::new(types)))?;
+
+        // The client decodes rows with these types, so they are kept to be checked when the statement runs.
         self.statement(name)?.described = shape.as_ref().map(|shape| shape.type_ids.clone());
         self.outgoing.push(shape.map_or(Backend::NoData(NoData::new()), |shape| shape.description(&[])))
     }
@@ -292,7 +305,8 @@ impl Connection {
         }))
     }
 
-    /// Starts a portal that returns rows, unless it runs already.
+    /// Starts a portal that returns rows, unless it runs already. For a command without rows, `portal.running` stays
+    /// `None`.
     async fn start(&mut self, portal: &mut Portal) -> Result<()> {
         if portal.running.is_some() {
             return Ok(());
@@ -302,9 +316,13 @@ impl Connection {
 
         let results = match &portal.command {
             Command::Standard(query, _) => {
+                // Under REPEATABLE READ, the snapshot keeps the offsets that each topic had when the transaction first
+                // read it.
                 if self.is_in_transaction && self.settings.is_repeatable() {
                     self.session.snapshot.get_or_insert_default();
                 }
+
+                // `true` runs the query, rather than only planning it.
                 let request = self.request(query, &portal.arguments, true);
                 self.server.standard_query(request, &self.session).await?
             }
@@ -353,7 +371,8 @@ impl Connection {
         }
     }
 
-    /// Runs a portal, and sends at most `max_rows` rows. A portal that reaches this limit is suspended.
+    /// Runs a portal, and sends at most `max_rows` rows. A portal that reaches this limit is suspended: the client
+    /// gets PortalSuspended instead of a command tag, and the next Execute continues with the following row.
     pub(super) async fn execute(&mut self, portal: &mut Portal, max_rows: Option<usize>) -> Result<()> {
         let is_resumed = portal.running.is_some();
         self.start(portal).await?;
@@ -387,6 +406,7 @@ impl Connection {
             (Command::Define(sql), None) => Some(self.define(sql, &portal.arguments).await?),
             (Command::Connector(command), None) => Some(self.change_connector(command).await?),
             (Command::End(tag), None) => {
+                // COMMIT and ROLLBACK undo SET LOCAL: `lasting` holds the settings that outlast the transaction.
                 self.swap_lasting();
                 self.is_in_transaction = false;
                 self.lasting = None;
@@ -514,7 +534,9 @@ impl Connection {
             }
             Command::Set(..) | Command::Session(_) | Command::SetModes { .. } => {
                 let warning = self.set(command)?;
-                // A plain SET outlasts the transaction, so it also applies to the settings that SET LOCAL has saved.
+                // A plain SET outlasts the transaction, so it also applies to the settings that SET LOCAL has saved in
+                // `lasting`. `swap_lasting` exchanges those with the current settings, and returns false if none are
+                // saved.
                 if self.swap_lasting() {
                     let outcome = self.set(command);
                     self.swap_lasting();
@@ -536,12 +558,15 @@ impl Connection {
                 // A later change of the default does not apply to this transaction.
                 let is_read_only = modes.is_read_only.or(Some(self.settings.is_read_only()));
                 self.is_in_transaction = true;
+
+                // `false` applies the modes to this transaction, not to the session's default.
                 let warning = self.set_modes(Modes { is_read_only, ..*modes }, false)?;
                 self.warn(warning).map(|()| "BEGIN")?
             }
             Command::Savepoint(command) => self.savepoint(command)?,
             Command::NoOp(tag) => tag,
             Command::Deallocate(name, tag) => {
+                // Without a name, all prepared statements are dropped.
                 self.statements.retain(|known, _| name.as_ref().is_some_and(|name| name != known));
                 if *tag == "DISCARD ALL" {
                     self.settings.set("all", None)?;
@@ -549,6 +574,8 @@ impl Connection {
                 }
                 tag
             }
+
+            // The caller handles all other commands but the empty query.
             _ => return self.outgoing.push(Backend::EmptyQueryResponse(EmptyQueryResponse::new())),
         };
 

@@ -175,6 +175,8 @@ impl Connection {
         Ok(if format.is_binary { BINARY_HEADER.to_vec() } else { Vec::new() })
     }
 
+    /// Sends at most `limit` rows in the form of `output`. Returns their number, which is below `limit` if the rows or
+    /// the wait have ended.
     async fn send_rows(
         &mut self,
         results: &mut Results,
@@ -182,6 +184,7 @@ impl Connection {
         limit: usize,
         wait: Wait,
     ) -> Result<usize> {
+        // The rows of a subscription never end, so its warnings are sent first.
         if results.is_endless {
             self.warn(results.warning())?;
         }
@@ -209,6 +212,8 @@ impl Connection {
                 }
                 Output::Copy(format) if format.is_binary => {
                     data.extend((row.len() as i16).to_be_bytes());
+
+                    // The format code 1 stands for binary.
                     put_fields(&mut data, results, &row, &[1]);
                     copy_data(&data)
                 }

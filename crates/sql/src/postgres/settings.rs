@@ -164,7 +164,8 @@ impl Settings {
             "statement_timeout" => {
                 self.statement_timeout = Some(duration(name, &value)?).filter(|timeout| !timeout.is_zero())
             }
-            // Anything but a clear no keeps the session from writing.
+            // In standard SQL, which is the only dialect that can write, any value but a clear no makes the session
+            // read-only.
             READ_ONLY | DEFAULT_READ_ONLY if self.can_write() => {
                 let may_write = ["off", "false", "no", "0", "f", "n"].contains(&&*value.to_lowercase());
                 self.given.insert(name.to_owned(), if may_write { "off" } else { "on" }.to_owned());
@@ -176,6 +177,8 @@ impl Settings {
             "application_name" | "extra_float_digits" => {}
 
             _ => {
+                // Any other parameter either has a fixed value or is ignored. Setting the fixed value gives no
+                // warning.
                 let simple = |text: &str| text.to_lowercase().replace(['-', '\''], "");
                 return Ok(match constant(name) {
                     Some(fixed) if simple(fixed).starts_with(&simple(&value)) => None,

@@ -149,6 +149,7 @@ pub(super) fn parameter_count(sql: &str) -> usize {
         .into()
 }
 
+/// Parses one statement into its command. Queries and definitions stay text, and are parsed when they run.
 pub(super) fn parse(text: &str) -> Result<Command> {
     let sql = match &split(text)[..] {
         [] => return Ok(Command::Empty),
@@ -179,6 +180,8 @@ pub(super) fn parse(text: &str) -> Result<Command> {
         verb @ ("fetch" | "move") => words.fetch(verb == "move"),
         "close" if words.take("all") => Ok(Command::Close(None)),
         "close" => Ok(Command::Close(Some(words.last_name()?))),
+
+        // 25006 is PostgreSQL's SQLSTATE for a write in a read-only transaction.
         "truncate" => Err(Failure::new("25006", TRUNCATE)),
         "alter" | "create" | "drop" | "merge" => Err(Failure::new("25006", OTHER_CHANGE)),
         _ => command::parse_uncataloged(sql, Vec::new()),

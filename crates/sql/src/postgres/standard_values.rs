@@ -115,7 +115,8 @@ pub(super) fn with_length(out: &mut Vec<u8>, value: &Value, write: impl FnOnce(&
     }
 }
 
-/// Appends a value that is not null.
+/// Appends a value that is not null, in PostgreSQL's text or binary format. `oid` is the value's PostgreSQL type, and
+/// `zone` is the session's time zone.
 pub(super) fn encode(
     out: &mut Vec<u8>,
     value: &Value,
@@ -127,6 +128,8 @@ pub(super) fn encode(
     match (value, oid, is_binary) {
         (Value::Integer(number), INT2, true) => out.extend((*number as i16).to_be_bytes()),
         (Value::Double(number), FLOAT4, true) => out.extend((*number as f32).to_be_bytes()),
+
+        // Numbers in this range are written without an exponent.
         (Value::Double(number), _, false) if *number == 0.0 || (1e-4..1e15).contains(&number.abs()) => {
             let written =
                 if oid == FLOAT4 { write!(out, "{}", *number as f32) } else { write!(out, "{number}") };

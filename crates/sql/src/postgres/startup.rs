@@ -119,6 +119,8 @@ pub(super) async fn log_in(
     budget: &LoginBudget,
     cancellations: &Cancellations,
 ) -> Option<Client> {
+    // The client may first ask for TLS or GSS encryption, with a request of 8 bytes. `S` accepts the request, and `N`
+    // declines it.
     let mut first = [0; 8];
     let mut uses_tls = false;
     while !uses_tls {
@@ -135,6 +137,8 @@ pub(super) async fn log_in(
     let (reader, writer) = transport.split();
     let mut context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
     context.awaiting_frontend_ssl = false;
+
+    // Without TLS, the 8 bytes that were read last are the start of the first message.
     let incoming = Incoming {
         reader,
         buffer: if uses_tls { BytesMut::new() } else { first[..].into() },
@@ -159,6 +163,8 @@ pub(super) async fn log_in(
 
 impl Client {
     /// Handles the first message, which is a login or a cancel request. Returns whether queries follow.
+    /// `is_transport_allowed` is false if the port requires TLS and the connection has none, which refuses a login but
+    /// not a cancel request.
     async fn start(&mut self, is_transport_allowed: bool, cancellations: &Cancellations) -> Result<bool> {
         let startup = match self.incoming.next().await? {
             Some(Frontend::Startup(startup)) => startup,
@@ -179,6 +185,8 @@ impl Client {
             return Err(Failure::new("28000", "This port needs TLS: use sslmode=require or verify-full."));
         }
 
+        // A client that asks for a newer minor version, or for protocol extensions (`_pq_.`), is told that the server
+        // has only version 3.0.
         let extensions: Vec<String> =
             startup.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
         if startup.protocol_number_minor > 0 || !extensions.is_empty() {

@@ -83,7 +83,7 @@ pub(super) fn kind_of(oid: u32) -> Option<SqlType> {
     })
 }
 
-/// Appends a value that is not null.
+/// Appends a value that is not null, in PostgreSQL's text or binary format.
 pub(super) fn encode(out: &mut Vec<u8>, value: &Value, kind: &SqlType, is_binary: bool) {
     let text = match (value, is_binary) {
         (Value::String(text), _) => return out.extend_from_slice(text.as_bytes()),
@@ -110,6 +110,8 @@ pub(super) fn encode(out: &mut Vec<u8>, value: &Value, kind: &SqlType, is_binary
         (Value::Timestamp(_), false) => trim_fraction(display(value).replace('T', " ")),
         (Value::Array(_) | Value::Map(_) | Value::Struct(_), _) => {
             let mut json = String::new();
+
+            // `true` writes dates and times as text instead of numbers.
             write_value(&mut json, value, kind, true);
             json
         }

@@ -119,6 +119,8 @@ impl Shop {
         }
     }
 
+    /// Runs the demo's statements, inserts its data, and fails if the results differ from the expected ones. Amounts
+    /// are in cents.
     async fn play(&self) -> Result<(), DemoError> {
         outln!("{BEGIN}\n");
         self.run(BEGIN).await?;

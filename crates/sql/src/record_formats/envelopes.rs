@@ -62,6 +62,7 @@ pub(super) struct Enveloped {
 }
 
 impl Enveloped {
+    /// Creates the codec for `columns` inside the envelopes of `encoding`, which must have at least one.
     pub(super) fn new(
         encoding: &Encoding,
         columns: &[Field],
@@ -84,6 +85,8 @@ impl Enveloped {
             fields = vec![field("payload", kind)];
         }
 
+        // The fields of the outermost envelope are read like the columns of a plain record. A single field must still
+        // be wrapped in an object.
         let plain = Encoding {
             envelopes: Envelopes::default(),
             wrap: (fields.len() == 1).then_some(true),

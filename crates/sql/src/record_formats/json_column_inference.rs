@@ -75,9 +75,12 @@ fn column_name(name: &str, ambiguous_names: &AmbiguousNames) -> String {
 }
 
 impl Guess {
-    /// Widens the guess so that it covers the JSON value `raw`. If this adds to `ambiguous_names`, the guess may have
-    /// wrong names and must be made again.
+    /// Widens the guess so that it covers the JSON value `raw`, which is nested `depth` levels deep. `ambiguous_names`
+    /// collects the names that occur in one object in several letter cases. If this call adds to it, the guess may
+    /// have wrong names and must be made again.
     fn add(&mut self, raw: &str, depth: usize, ambiguous_names: &mut AmbiguousNames) {
+        // The first byte tells the JSON type. A null (`n`) says nothing about the type, and values that are nested too
+        // deeply count as text.
         let observed = match raw.as_bytes().first() {
             Some(b'n') => return,
             Some(b't' | b'f') => Self::Boolean,
@@ -91,6 +94,8 @@ impl Guess {
             _ => Self::Text,
         };
 
+        // Numbers widen from Integer through Huge to Number, and empty text fits a time. Any other mix of types
+        // becomes text.
         match (&*self, &observed) {
             (Self::Blank, Self::Time) => *self = observed,
             (Self::Time, Self::Blank) => {}

@@ -238,12 +238,15 @@ impl Members for Target<'_> {
         text: &str,
         range: Range<usize>,
     ) -> Option<()> {
+        // A member whose name matches the column exactly wins over one that differs in case.
         if found < self.matches[index] {
             return Some(());
         }
         self.matches[index] = found;
         let (value, is_used) = (&mut self.values[index], self.used.get(index) != Some(&false));
-        // Each arm assigns its own value, which saves a copy through the stack.
+        // Each arm assigns its own value, which saves a copy through the stack. The first arm skips the values of
+        // unused columns whose conversion cannot fail. `unscaled(0)` is the number if it is an integer, and the range
+        // of a text includes its quotes.
         match (token, &self.columns[index].kind) {
             (Token::Text | Token::Number { .. }, SqlType::String)
             | (Token::Number { .. }, SqlType::Double)

@@ -332,6 +332,8 @@ impl Registered {
     /// the writer schema has decoded.
     fn resolved(&self, written: &Written, kind: &SqlType) -> Result<Arc<Resolved>, CodecError> {
         let Written { id, writer, payload } = written;
+
+        // A Protobuf schema can have several messages, so the cache key includes the name of the record's message.
         let message = writer.message(&mut payload.clone())?;
         let key = (*id, message.as_ref().map_or("", |message| message.full_name()).to_owned());
         let known = || self.resolved.lock();
@@ -339,6 +341,8 @@ impl Registered {
             return Ok(resolved.clone());
         }
 
+        // The reader schema is the one that the source was declared with. `other_message` is the name of the record's
+        // Protobuf message, if that is not the source's.
         let reader = self.encoding.schema_id.or(self.encoding.reader_id).map(|id| self.schemas.0.schema(id));
         let reader = reader.transpose().map_err(|error| error.message)?.map(Prepared::new);
         let name = message.as_ref().map(|message| message.full_name());
@@ -349,6 +353,8 @@ impl Registered {
         let reader = reader.as_ref().map_or(Shape::Plain, |reader| Shape::of(reader, name));
         let writer = message.clone().map_or_else(|| Shape::of(writer, None), Shape::Protobuf);
 
+        // `whole` is the type of the only key column, if that is a STRUCT for the whole message. `missing` collects
+        // the fields that the writer schema lacks, and that have no default.
         let mut missing = Vec::new();
         let whole = self.whole_key(kind);
         let resolution =

@@ -140,10 +140,13 @@ impl State {
         self.servers.insert(announcement.id, Arc::new(announcement));
     }
 
-    /// Executes an entry on a copy of the engine, and records its facts and plan in the entry. A stored plan
-    /// must still be compatible.
+    /// Executes an entry on a copy of the engine, and returns that copy with the effects. Records the plan and the
+    /// facts in the entry; the facts are the answers of the schema registry, which a replay must get again. A stored
+    /// plan must still be compatible.
     pub(crate) fn attempt(&self, entry: &mut Entry) -> Result<(Engine, Vec<Effect>)> {
         let mut engine = self.engine.clone();
+
+        // A replayed query gets the number that it had when it was first planned.
         let queries_before = entry.plan.as_ref().map_or(engine.next_query, |plan| plan.queries_before);
         engine.next_query = queries_before;
         let facts = Facts::new(&self.schemas, entry.subjects.clone());
@@ -161,6 +164,7 @@ impl State {
         engine.catalog.inferred_table = entry.inferred_table.clone();
         engine.owner = entry.owner.clone();
 
+        // The time (0) is used only by INSERT … VALUES, which is not stored in the command topic.
         let mut effects = Vec::new();
         for (statement, text) in engine.prepare(&entry.sql)? {
             effects.push(engine.execute(&statement, &text, 0)?);
@@ -186,6 +190,7 @@ impl State {
             }
         }
 
+        // A query that was stored without the ids of its topics gets them from a later entry.
         for (id, topic_ids) in &entry.added_topic_ids {
             if let Some(query) = engine.queries.get_mut(id).filter(|query| query.topic_ids.is_empty()) {
                 query.topic_ids = topic_ids.clone();
@@ -219,11 +224,13 @@ impl State {
         Ok((engine, effects))
     }
 
-    /// Applies an entry of the command topic, or records it as skipped if it fails.
+    /// Applies an entry of the command topic, or records it as skipped if it fails. `id` is the key of the entry's
+    /// record, under which its outcome is kept for the writer.
     pub(crate) fn apply(&mut self, offset: i64, id: &str, mut entry: Entry) {
         self.engine.catalog.offset = offset;
         let outcome = match self.attempt(&mut entry) {
             Ok((engine, effects)) => {
+                // `table_topics` tracks the topics whose rows are all those of one table.
                 for query in
                     engine.queries.values().filter(|query| !self.engine.queries.contains_key(&query.id))
                 {

@@ -31,12 +31,16 @@ impl From<client::Error> for Refused {
 }
 
 impl Statements {
+    /// Opens the command topic, and applies its records to `state`, now and as they arrive.
     pub(crate) async fn open(options: &client::Secured<Options>, state: Shared<State>) -> Result<Self> {
         let replayed_state = state.clone();
         let replay = move |offset: i64, key: &Bytes, value: Option<&Bytes>| {
             let id = String::from_utf8_lossy(key);
             let Some(value) = value else { return };
             let mut state = replayed_state.write();
+
+            // A mark is not a statement. It is either a server's announcement, or an empty record that a writer reads
+            // back to know that it has caught up.
             if id == MARK {
                 if let Ok(announcement) = serde_json::from_slice(value) {
                     state.announce(announcement);

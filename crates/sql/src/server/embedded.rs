@@ -53,7 +53,8 @@ pub async fn beside_node(
     beside_node_with(cluster, folder, sql, registry, &[]).await
 }
 
-/// Like [`beside_node`], with server properties under ksqlDB's names.
+/// Like [`beside_node`], with server properties under ksqlDB's names. `cluster` is the bootstrap address, `folder` is
+/// the state directory, and `sql` and `registry` are the addresses to listen on.
 ///
 /// # Errors
 /// Those of [`beside_node`].

@@ -29,6 +29,9 @@ impl Server {
             [(STANDARD_LISTENER, Dialect::Standard), (postgres::PROPERTY, Dialect::Ksql)]
         {
             let address = self.0.properties.get(property).unwrap_or_default();
+
+            // The socket for standard SQL may have been bound for this server already. Otherwise a port without an
+            // address is not served.
             let socket = match access.protocol_socket() {
                 Some(bound) if dialect == Dialect::Standard => bound.try_clone(),
                 _ if address.is_empty() => continue,
@@ -71,7 +74,7 @@ impl Server {
             access.peer_client().map_err(|error| failed(&error))?,
         );
 
-        // The routes between servers check a secret of their own.
+        // The routes between servers need no login, because they check a secret of their own.
         let router = self.router();
         let access =
             access.open_to_all(|method, path| method == "GET" && [STATUS_PATH, PAGE_PATH].contains(&path));

@@ -95,6 +95,9 @@ impl Owners {
             if let std::collections::btree_map::Entry::Vacant(entry) = callers.entry(key) {
                 entry.insert(self.permissions(owner).await);
             }
+
+            // `missing` is the first permission that the owner lacks, or the error if the owner's permissions could
+            // not be fetched.
             let missing = callers[&key].as_ref().map(|caller| {
                 needs
                     .into_iter()

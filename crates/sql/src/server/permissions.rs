@@ -115,7 +115,8 @@ impl Server {
         Ok(self.0.read_only.check(topic)?)
     }
 
-    /// Checks a statement by what it does to the engine.
+    /// Checks a statement by what it does to the engine. `before` and `after` are the engine without and with the
+    /// statement.
     pub(crate) fn authorize_effects(
         &self,
         statement: &Statement,
@@ -144,6 +145,8 @@ impl Server {
                     internal_topics::check_names(&application, &query.planned)?;
                     check_query_count(session, before, after)?;
                 }
+
+                // The check of the statement itself covers the other effects.
                 _ => {}
             }
         }
@@ -193,6 +196,8 @@ fn check_query_count(session: &Session, before: &Engine, after: &Engine) -> Resu
 }
 
 impl Checker<'_> {
+    /// Checks that the session's caller has the permissions that a statement needs. Any statement that is not listed
+    /// needs Alter on the cluster.
     fn statement(&self, statement: &Statement) -> Result<(), Denied> {
         let caller = &self.session.caller;
         match statement {
@@ -224,6 +229,8 @@ impl Checker<'_> {
             Statement::Print { topic, .. } => caller.topic(Read, topic),
             Statement::Assert { what: Assert::Topic { topic, .. }, .. } => caller.topic(Describe, topic),
             Statement::ExplainQuery(id) => self.running(Describe, id),
+
+            // `revoked_reader` is a query whose owner may no longer read an input that the caller may delete.
             Statement::Terminate(id @ Some(_)) if *id == self.session.revoked_reader => Ok(()),
             Statement::Terminate(Some(id)) | Statement::Pause(Some(id)) | Statement::Resume(Some(id)) => {
                 self.running(Alter, id)

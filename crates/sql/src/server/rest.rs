@@ -19,6 +19,8 @@ use crate::storage::table_shards::membership::{PAGE_PATH, STATUS_PATH};
 /// The most bytes in the body of any request but a stream of inserts.
 const REQUEST_MAX: usize = 2 << 20;
 
+/// Returns the routes of the REST API. The layer buffers the request bodies of the routes before it. `/inserts-stream`
+/// comes after it, because its body is streamed.
 pub(crate) fn router(server: Server) -> Router {
     Router::new()
         .route("/", get(info::home))
@@ -51,6 +53,7 @@ pub(crate) fn router(server: Server) -> Router {
         .with_state(server)
 }
 
+/// Returns the server's metrics page, which needs Describe on the cluster.
 async fn metrics(
     axum::extract::State(server): axum::extract::State<Server>,
     caller: Caller,

@@ -97,6 +97,8 @@ impl TopicScan {
             return Ok(None);
         }
 
+        // A range that ends at `i64::MAX` is read continuously. With a real end, polls are short, so that the end is
+        // noticed soon.
         let has_end = self.open.values().any(|range| range.end < i64::MAX);
         let mut records = self
             .consumer
@@ -116,6 +118,8 @@ impl TopicScan {
         if !ends.is_empty() {
             records.retain(|record| ends.get(&record.partition).is_none_or(|end| record.offset.0 < *end));
             self.open.retain(|_, range| !range.is_empty());
+
+            // Adding nothing assigns the consumer to the partitions that are still open.
             self.add(Ranges::new())?;
         }
 

@@ -55,9 +55,11 @@ pub(crate) async fn ranges(admin: &Admin, topic: &str) -> Result<Ranges> {
     Ok(ranges)
 }
 
-/// Creates a source's topic if it is missing, and returns its partition count. A new topic keeps records for
-/// at least `retention` milliseconds, unless the WITH clause says otherwise. Without `names_partitions`, the
-/// source's count is only the topic's earlier one and is not enforced.
+/// Creates a source's topic if it is missing, and returns its partition count. A new topic keeps records for at least
+/// `retention` milliseconds, unless the WITH clause says otherwise.
+///
+/// `names_partitions` says that the statement has a PARTITIONS setting. Without one, the source's count is only the
+/// topic's earlier one and is not enforced.
 pub(crate) async fn ensure(
     admin: &Admin,
     source: &Source,
@@ -67,6 +69,9 @@ pub(crate) async fn ensure(
     let topic = &source.topic;
     if let Some(found) = describe(admin, topic).await? {
         let count = found.partitions.len() as i32;
+
+        // An existing topic must have the configs that the statement names. The order within a list, such as
+        // `compact,delete`, does not matter.
         for (name, wanted) in &source.topic_configs {
             let actual = config(admin, topic, name).await?;
             if actual.len() != wanted.len() || !wanted.split(',').all(|part| actual.contains(part)) {
@@ -108,6 +113,8 @@ pub(crate) async fn ensure(
     new.replication_factor = source.replicas;
     let mut configs = BTreeMap::new();
     let expires_by_time = source.kind == Kind::Stream || source.windowing.is_some();
+
+    // A retention is set only if it is unlimited (negative), or longer than Kafka's default.
     if let Some(ms) = retention
         && expires_by_time
         && !(0..=DEFAULT_RETENTION_MS).contains(&ms)

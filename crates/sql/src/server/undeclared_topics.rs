@@ -127,6 +127,8 @@ impl Server {
         let caller = &session.caller;
         let visible =
             |name: &str| engine.catalog.sources.get(name).filter(|source| caller.sees_topic(&source.topic));
+
+        // Another user's source must not stand in for a topic of the same name that its owner may not read.
         if self.0.owners.has_acls() {
             self.check_sources(foreign_sources(&names, engine, session), session).await?;
         }
@@ -143,6 +145,8 @@ impl Server {
         names.sort_unstable();
         names.dedup();
         for name in names {
+            // An unquoted name is in upper case, so a topic also matches in any other case, unless one matches
+            // exactly.
             let similar: Vec<&str> =
                 topics.iter().map(|topic| &**topic).filter(|topic| topic.to_uppercase() == name).collect();
             let topic = match (topics.iter().any(|topic| **topic == *name), &similar[..]) {
@@ -177,6 +181,8 @@ impl Server {
         let tenant = self.0.tenants.of_session(session).await;
         let _slot = tenant.slot().await?;
         let mut scan = TopicScan::connect(self, &tenant.quotas).await?;
+
+        // These are all partitions (`0..=i64::MAX`), with no lower bound on the timestamp (0).
         let mut all = scan.ranges(topic, &(0..=i64::MAX), 0).await?;
         all.retain(|_, range| !range.is_empty());
 
@@ -195,7 +201,8 @@ impl Server {
             .collect();
 
         let (mut sample, mut bytes) = (Vec::new(), 0);
-        // Both ends can consist of aborted records and tombstones. Only then are the offsets between them read.
+        // Both ends can consist of aborted records and tombstones. Only then are the offsets between them read: their
+        // limit of 1 byte is exceeded as soon as any value has been found.
         for (ranges, limit) in [(oldest, SAMPLE_BYTES), (newest, 2 * SAMPLE_BYTES), (others, 1)] {
             scan.add(ranges)?;
             while bytes < limit
@@ -242,6 +249,9 @@ fn sampled_message(topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> R
 pub(crate) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine: &Engine) -> Result<Source> {
     let keys: Vec<&Bytes> = sample.iter().filter_map(|record| record.key.as_ref()).collect();
     let values: Vec<&Bytes> = sample.iter().filter_map(|record| record.value.as_ref()).collect();
+
+    // Returns the format of the registered schema, if there is one and the sampled keys or values can have been
+    // written with it.
     let registered = |is_key: bool, data: &[&Bytes]| {
         let has_prefix = data.is_empty() || data.iter().any(|bytes| Frame::parse(bytes, None).is_ok());
         let has_header =
@@ -258,6 +268,7 @@ pub(crate) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine
         }
     };
 
+    // Data without a structure is one column: STRING if all of it is text, and BYTES otherwise.
     let plain = |name: &str, data: &[&Bytes]| {
         let is_text =
             data.iter().all(|bytes| std::str::from_utf8(bytes).is_ok_and(|text| !text.contains('\0')));

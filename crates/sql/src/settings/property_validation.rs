@@ -100,7 +100,8 @@ pub(crate) fn topic_patterns(list: &str) -> Result<Vec<Regex>> {
         .map_err(|error| Error::statement(format!("Invalid {READ_ONLY_TOPICS}: {error}")))
 }
 
-/// Whether a property takes effect. Fails for an invalid value and for a guarded property.
+/// Whether a property takes effect. Fails for an invalid value, and for a guarded property: an unsupported one that
+/// restricts access or says where data goes, and so cannot be ignored safely.
 fn is_effective(name: &str, value: &str) -> Result<bool> {
     let is_one_of = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(value.trim()));
     let is_guarded = GUARDED.iter().any(|prefix| name.starts_with(prefix))

@@ -73,6 +73,7 @@ impl Server {
         let mut engine = self.engine(session);
         let tenant = self.0.tenants.of_session(session).await;
 
+        // The OID 0 says that the client has left the type unspecified.
         let parameter = |(oid, text): &(u32, Option<String>)| match oid {
             0 => Parameter::Unknown,
             _ => Parameter::Typed(*oid, text.clone()),
@@ -83,6 +84,8 @@ impl Server {
             sql if crate::syntax::standard::lists_views(sql) => SHOW_VIEWS,
             sql => sql,
         };
+
+        // `false`: parsing is not brief, so it must not hold up other requests on this worker.
         let statement = tenant.evaluate(false, || Statement::parse(sql, parameters)).await?;
 
         // Resolving declares the named topics in `engine`. The catalog lists the sources as they were before that.
@@ -90,6 +93,7 @@ impl Server {
         let declared = engine.clone();
         let named = self.resolve_tables(statement.tables().collect(), &views, &mut engine, session).await?;
 
+        // The readers of the statement's tables stop waiting when `readers` is dropped.
         let (sender, readers) = mpsc::channel(1);
         let problems = Arc::<Problems>::default();
         let cluster = Cluster::new(self, sender, tenant.quotas.clone());
@@ -162,7 +166,8 @@ impl Server {
         Ok(self.plan_view(&create, session).await?.columns)
     }
 
-    /// Authorizes and plans the query of a new view.
+    /// Authorizes and plans the query of a new view. Only a materialized view gets a plan; a plain view gets just its
+    /// columns.
     pub(crate) async fn plan_view(
         &self,
         create: &Create,
@@ -226,7 +231,8 @@ impl Server {
         }
     }
 
-    /// Plans a query on a thread of its own, which then sends the rows. Returns as soon as the columns are known.
+    /// Plans a query on a thread of its own, which then sends the rows unless the request is only to plan it. Returns
+    /// as soon as the columns are known.
     pub(crate) async fn select(
         &self,
         request: StandardRequest<'_>,
@@ -241,6 +247,9 @@ impl Server {
         // One slot is reserved, so that an error can be sent without waiting when the channel is full.
         let for_error = sender.clone().try_reserve_owned().expect("the channel is empty");
         let notes = environment.notes.clone();
+
+        // The query is canceled when the client drops its receiver. The sender is weak, so that this check does not
+        // keep the results from ending.
         let weak = sender.downgrade();
         let is_canceled = move || weak.upgrade().is_none_or(|sender| sender.is_closed());
         let client = Cluster::new(self, sender, Arc::default());

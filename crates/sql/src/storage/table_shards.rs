@@ -112,6 +112,8 @@ fn claim_directory(parent: &Path) -> io::Result<(PathBuf, FileLock, u64)> {
 }
 
 impl Tables {
+    /// Claims a directory for this server's shards below `parent`, or in the temporary directory if that fails, and
+    /// starts the threads that fill the replicas.
     pub(crate) async fn open(
         client: &client::Secured,
         parent: &Path,
@@ -205,6 +207,9 @@ impl Tables {
     fn reconcile(&self, sources: &[Arc<Source>]) {
         halts::resume_dropped(sources);
         let members = self.peers.members();
+
+        // A lease keeps a shard here for a while although it is not assigned to this server, because a query has found
+        // it nowhere else.
         self.leases.lock().retain(|_, until| *until > Instant::now());
         let leased: BTreeSet<ShardId> = self.leases.lock().keys().copied().collect();
         let is_assigned = |id: ShardId| {
@@ -219,6 +224,7 @@ impl Tables {
             .filter(|(id, source)| leased.contains(id) || source.is_queryable() && is_assigned(*id))
             .collect();
 
+        // `view` is a hash of the set of members.
         let view = placement::view(&members);
         // A shard that moves is served here until all servers agree on their members and have loaded their shards.
         let is_handed_over = self.peers.all_report(Status { view, is_settled: true });
@@ -293,7 +299,8 @@ impl Tables {
         }
     }
 
-    /// Reads from this server, the owner or a standby, whichever is ready first in that order.
+    /// Reads from this server, the owner or a standby, whichever is ready first in that order. Retries while the shard
+    /// is loading, up to `LOAD_TIMEOUT`.
     pub(crate) async fn page(&self, source: &Source, request: &PageRequest) -> Result<Page> {
         let id = (request.table, request.shard);
         let started = Instant::now();
@@ -318,6 +325,8 @@ impl Tables {
                 }
             }
 
+            // The first server that has a replica decides: if it has halted the table, waiting is of no use. If no
+            // server has one, this server leases the shard, which makes it load the shard itself.
             if let Some(Miss::Halted(reason)) = misses.iter().find(|miss| !matches!(miss, Miss::Absent)) {
                 return Err(Error::server(format!("The table {} cannot be read. {reason}", source.name)));
             }

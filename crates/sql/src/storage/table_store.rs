@@ -280,7 +280,8 @@ impl TableStore {
         Some((range.clone(), level, contents.runs[range].to_vec()))
     }
 
-    /// Returns the current rows of `[from, to)` that about `budget` bytes of entries contain.
+    /// Returns the current rows of `[from, to)` that about `budget` bytes of entries contain. The page's `next` is the
+    /// key to continue from, or `None` at the end of the range.
     pub(crate) fn page(&self, from: &[u8], to: Option<&[u8]>, budget: usize) -> io::Result<Page> {
         let (mut newest, mut next) = (Vec::new(), None);
 
@@ -300,6 +301,9 @@ impl TableStore {
 
         let mut cursors = runs.iter().map(|run| run.seek(from)).collect::<io::Result<Vec<_>>>()?;
         cursors.push(Box::new(Block::new(newest.into())?));
+
+        // The closure returns whether to continue. It stops where the copy of the memtable ends, because newer
+        // versions of later keys would be missed.
         let (mut rows, mut spent) = (Vec::new(), 0);
         for_each_key(Merge::new(cursors), |key, versions| {
             if next.as_deref().or(to).is_some_and(|end| key >= end) {

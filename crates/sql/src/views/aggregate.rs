@@ -21,8 +21,9 @@ use crate::error::Result;
 const GROUPS: u8 = b'g';
 const VALUES: u8 = b'v';
 
-/// Applies changed arguments to the total of one call in one group. `prefix` returns the start of the store keys under
-/// which the call keeps that group's values.
+/// Applies changed arguments to the total of one call in one group. Each argument comes with a count of copies, which
+/// is negative for a retraction. `prefix` returns the start of the store keys under which the call keeps that group's
+/// values.
 fn update_total<'a>(
     context: &mut Context<'_>,
     total: &mut Total,
@@ -38,6 +39,8 @@ fn update_total<'a>(
         key
     };
 
+    // `store.count` adds to the count under a key, stores the given value beside it, and returns the count before the
+    // change.
     let mut has_lost_extreme = false;
     for (value, mut count) in arguments.filter(|(value, _)| !value.is_null()) {
         if let Aggregate::List(list) = &call.function {
@@ -147,6 +150,7 @@ impl Group<'_> {
     /// Applies changes to the group that is stored under `key`. If its outcome changes, the old one is retracted
     /// before the new one is emitted.
     fn update(&self, context: &mut Context<'_>, key: Vec<u8>, deltas: &[Delta]) -> Result<()> {
+        // The entry is the group's number of rows, followed by a count and a value for each call.
         let stored = context.store.read(&key)?;
         let pairs = stored.get(1..).unwrap_or_default().as_chunks::<2>().0;
         let mut totals: Vec<Total> =
@@ -162,6 +166,7 @@ impl Group<'_> {
             update_total(context, total, call, || self.prefix_of_values(operator, time, index), arguments)?;
         }
 
+        // A group without rows is deleted by writing an empty entry. An aggregate without keys keeps its one row.
         let mut new = Outcome::Absent;
         let mut entry = Vec::with_capacity(1 + 2 * self.calls.len());
         if rows > 0 || self.values.is_empty() {

@@ -120,7 +120,8 @@ fn read_cell(raw: &str, kind: &Type) -> Option<Value> {
     }
 }
 
-/// Converts a value of Avro, which has the type `written`.
+/// Converts a value of Avro, which has the type `written`, to the column type `kind`. `unit_micros` is the number of
+/// microseconds in one unit of a time or timestamp. Returns `None` if the value does not fit.
 fn convert_cell(cell: &Value, written: &SqlType, kind: &Type, unit_micros: i64) -> Option<Value> {
     match (kind, cell, written) {
         (_, Value::Null, _)
@@ -148,6 +149,8 @@ fn convert_cell(cell: &Value, written: &SqlType, kind: &Type, unit_micros: i64) 
             let items = items.iter().map(|item| convert_cell(item, written, kind, unit_micros));
             items.collect::<Option<_>>().map(Value::Array)
         }
+
+        // Any other value is converted through its JSON text, with dates and times as numbers (`false`).
         _ => {
             let mut text = String::new();
             write_value(&mut text, cell, written, false);

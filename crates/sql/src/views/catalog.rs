@@ -187,14 +187,16 @@ impl Views {
             }
             Change::SkipErrors(id, skips) => self.edit_materialized(*id)?.skips_errors = *skips,
             Change::Resume(id) => self.edit_materialized(*id)?.resumes += 1,
+
+            // The first ids that are recorded for a view's topics stay.
             Change::TopicsCreated { id, topic, ids } => {
                 if let Ok(body) = self.edit_materialized(*id) {
                     body.topic_ids.get_or_insert_with(|| ids.clone());
                 } else if let Ok(View { body: Body::Table(table), .. }) = self.edit(*id) {
                     table.topic_id.get_or_insert_with(|| ids.output.clone());
                 } else {
-                    // The view was dropped meanwhile. The topic is not marked for deletion if a new view has taken it
-                    // over.
+                    // The view was dropped meanwhile. `dropped` holds the id of the output topic that is to be
+                    // deleted. The topic is not marked for deletion if a new view has taken it over.
                     let output = (!self.writes(topic)).then(|| ids.output.clone());
                     let known = self.dropped.entry(*id).or_default();
                     *known = known.take().or(output);

@@ -45,6 +45,8 @@ fn growing_state(plan: &Plan) -> BTreeSet<&'static str> {
             {
                 Some("each distinct value")
             }
+
+            // An aggregate with more output columns than calls has grouping keys.
             Step::Aggregate(calls) if calls.len() < operator.types.len() => Some("each group"),
             Step::TopN(top) if !top.partition.is_empty() => Some("each group"),
             _ => None,
@@ -62,6 +64,7 @@ fn costly_changes(plan: &Plan) -> BTreeSet<&'static str> {
     for operator in &plan.operators {
         let mut small_inputs = operator.inputs.iter().map(|input| is_small[*input]);
         parts.extend(match &operator.step {
+            // `keys[0]` are the left side's key columns.
             Step::Join(join) if join.keys[0].is_empty() && !small_inputs.clone().any(|is_small| is_small) => {
                 Some("all rows of the other side of a join without an equality")
             }
@@ -79,6 +82,8 @@ fn costly_changes(plan: &Plan) -> BTreeSet<&'static str> {
 
         is_small.push(match &operator.step {
             Step::Scan { .. } => false,
+
+            // An aggregate whose only output columns are its calls has no grouping keys, and so has one row.
             Step::Aggregate(calls) if calls.len() == operator.types.len() => true,
             Step::TopN(top) if top.partition.is_empty() && top.limit == 1 => true,
             _ => small_inputs.all(|is_small| is_small),

@@ -146,7 +146,8 @@ impl Graph {
 }
 
 impl Dataflow {
-    /// `feeds` are the view's inputs, and `clock` is the time that was committed with the view's state.
+    /// Builds the operators of a view's plan. `feeds` are the view's inputs, and `clock` is the time that was
+    /// committed with the view's state.
     pub(crate) fn new(view: &View, plan: &Plan, feeds: &[Feed], clock: i64) -> Result<Self> {
         if plan.version > Plan::VERSION {
             return Err(Error::statement(format!(
@@ -159,6 +160,9 @@ impl Dataflow {
             plan.operators.iter().filter(|operator| matches!(operator.step, Step::Aggregate(_))).count();
         let mut nodes: Vec<Node> = Vec::new();
         let mut readers = Vec::new();
+
+        // An operator comes after its inputs in the plan. A reference means that a join refers to the stored rows of a
+        // table's scan, instead of keeping copies.
         for (id, operator) in plan.operators.iter().enumerate() {
             for (side, input) in operator.inputs.iter().enumerate() {
                 nodes[*input].readers.push((id, side));

@@ -62,6 +62,8 @@ fn import(context: &Context<'_>, row: &[Value], slots: &[usize]) -> Option<Vec<V
 }
 
 impl Reader {
+    /// Creates the reader for the scan with the index `operator`, which reads the columns `names` of a feed. A feed is
+    /// another view, a captured table, or else a source or topic.
     pub(super) fn new(
         operator: usize,
         Feed { source, view_columns, captured }: &Feed,
@@ -113,6 +115,8 @@ impl Reader {
         Ok(())
     }
 
+    /// Decodes a record into a row, a tombstone, or the error that takes the row's place. The change event of a
+    /// deletion counts as a tombstone.
     fn decode(&mut self, context: &Context<'_>, record: &ConsumerRecord) -> Content {
         let is_delete = |value| self.change_events.as_ref().is_some_and(|codec| codec.is_delete(value));
         let Some(value) = record.value.as_ref().filter(|value| !is_delete(value)) else {
@@ -146,6 +150,9 @@ impl Reader {
             offset: record.offset.0,
             headers: &headers,
         };
+
+        // The inner error is that of an unreadable record, and the outer one that of a record that does not fit the
+        // columns.
         Content::Error(match decoder.try_decode(&RawRecord { key: record.key.as_ref(), value, place }) {
             Ok(Ok(row)) if let Some(row) = import(context, row, slots) => return Content::Row(row),
             Ok(Ok(_)) => format!(
@@ -168,6 +175,8 @@ impl Reader {
         changes.apply(context)
     }
 
+    /// Passes on the change that a record makes: at once for a stream, and through `changes` for a table. `partitions`
+    /// is the number of the topic's partitions.
     fn read_record(
         &mut self,
         context: &mut Context<'_>,
@@ -182,6 +191,7 @@ impl Reader {
             ));
         }
 
+        // Only a table has `keys`. A stream's record adds one copy of its row.
         let content = self.decode(context, record);
         let Some(keys) = &self.keys else { return content.emit(context, None, 1) };
         let Some(raw) = &record.key else {

@@ -162,6 +162,8 @@ impl Joiner<'_, '_> {
             return Ok(());
         }
 
+        // `prefix` selects the other side's rows with this key. A row that expires is also indexed by the second of
+        // its time.
         let prefix = state::key(self.context.id, SECTIONS[1 - self.side], values.clone());
         if let Some(second) = time.and_then(second_of) {
             let entry = state::key(self.context.id, TIME_SECTIONS[self.side], [&second]);
@@ -181,6 +183,7 @@ impl Joiner<'_, '_> {
             }
         }
 
+        // `sole_partners` caches the keys that have at most one row on the other side, with that row if there is one.
         if let Some(partner) = self.sole_partners.get(&prefix).cloned() {
             if let Some(partner) = partner {
                 self.pair(&delta, &partner)?;
@@ -237,6 +240,7 @@ impl Joiner<'_, '_> {
             if self.join.condition.is_some() { self.context.test(&pairs)? } else { vec![true; pairs.len()] };
         let mut pairs = pairs.into_iter().zip(holds);
 
+        // The pairs of each change come before its `End`, in the same order as in `pairs`.
         for pending in std::mem::take(&mut self.pending) {
             match pending {
                 Pending::Pair { count, other_key, other_count } => {
@@ -252,6 +256,8 @@ impl Joiner<'_, '_> {
                         self.emit_single(self.side, &delta.row, matches > 0, delta.count)?;
                         detail = Value::Bigint(matches);
                     }
+
+                    // There is no key if the row can never match, or has been stored already.
                     if let Some(key) = key {
                         self.context.store.count(key, delta.count, detail)?;
                     }

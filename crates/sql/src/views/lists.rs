@@ -29,7 +29,8 @@ pub(super) fn add(
     store.count(key, count, canonical(&fields[0])).map(drop)
 }
 
-/// Returns a group's list, or just one item if the plan needs only that. Returns `None` if the list is too large.
+/// Returns a group's list, or just one item if the plan needs only that. `prefix` is the start of the store keys of
+/// the group's items. Returns `None` if the list is too large.
 pub(super) fn read(
     store: &dyn Store,
     list: &List,
@@ -40,6 +41,7 @@ pub(super) fn read(
     let end = state::after(&prefix);
     let mut cursor = Cursor::new(prefix, end);
 
+    // `only_item` is the index of the wanted item. Each entry is a count of copies, followed by the item.
     if let Some(mut skipped) = list.only_item {
         while let Some((_, mut entry)) = cursor.next(store)? {
             let copies = if is_distinct { 1 } else { number(&entry, 0) as usize };

@@ -58,6 +58,8 @@ impl Output {
         }
     }
 
+    /// Takes changes of the result, each a row with a count that is negative for a retraction. The rows of a view that
+    /// only appends are published at once, and all others are folded by key.
     pub(super) fn apply(&mut self, store: &mut dyn Store, deltas: Vec<Delta>) -> Result<()> {
         for Delta { row, count, .. } in deltas {
             let value = json::object(self.columns.iter().zip(&row));
@@ -66,6 +68,7 @@ impl Output {
                 .as_ref()
                 .map(|key| json::object(key.iter().map(|column| (&self.columns[*column], &row[*column]))));
             if self.only_appends {
+                // `plus` fails for a count that is out of range.
                 for (key, value) in std::iter::repeat_n((key, value), state::plus(0, count)? as usize) {
                     store.publish(key, Some(value))?;
                 }
@@ -89,7 +92,7 @@ impl Output {
         Ok(())
     }
 
-    /// Folds the addition or retraction of a row into the pending update of its key.
+    /// Folds the addition (`count` is 1) or the retraction (-1) of a row into the pending update of its key.
     fn fold(&mut self, store: &mut dyn Store, key: String, value: String, count: i64) -> Result<()> {
         let bytes = ENTRY_BYTES + key.len() + 2 * value.len();
         match (self.pending.entry(key), count) {

@@ -298,6 +298,8 @@ impl Parser<'_> {
         !self.take("restrict") && self.take("cascade")
     }
 
+    /// Parses a statement by its first words. `take` consumes the given words if they come next, and `take_last` if
+    /// they end the statement.
     fn statement(&mut self) -> Result<Statement> {
         if self.take("create schema") {
             Ok(Statement::CreateSchema {
@@ -369,6 +371,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses what follows CREATE in the definition of a view or a materialized view.
     fn create(&mut self) -> Result<Create> {
         let or_replace = self.take("or replace");
         let noun = self.noun()?;
@@ -385,13 +388,15 @@ impl Parser<'_> {
             if is_materialized && self.take("with") { self.options()? } else { Options::default() };
         self.expect("as")?;
 
-        // The clauses after the query are taken from the end, so that the query itself remains.
+        // The clauses after the query are taken from the end, so that the query itself remains. COMMIT waits for a
+        // materialized view unless it has WITH NO DATA.
         let waits = is_materialized && (self.take_last("with data") || !self.take_last("with no data"));
         if is_materialized && self.take_last("emit on window close") {
             let message = "EMIT ON WINDOW CLOSE needs to know how late records may be: add WITH (lateness = '5 seconds') before AS";
             options.lateness.as_mut().ok_or_else(|| Error::new("22023", message))?.emits_on_close = true;
         }
 
+        // The remaining tokens are the query, which must be neither empty nor an EXPLAIN.
         let ends =
             self.rest.first().zip(self.rest.last()).filter(|_| !self.peek().eq_ignore_ascii_case("explain"));
         let (first, last) = ends.ok_or_else(|| self.unexpected())?;

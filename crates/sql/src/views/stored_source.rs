@@ -106,6 +106,7 @@ impl StoredSource {
         }
     }
 
+    /// Rebuilds the source from its stored copy. A copy without an id is that of a topic that was never declared.
     pub(crate) fn load(&self, schemas: SchemasRef) -> Source {
         if let Some(table) = &self.captured {
             return table.as_source(schemas);

@@ -133,6 +133,8 @@ pub(super) struct Changes {
 }
 
 impl Changes {
+    /// Adds a version of a key, which replaces the key's earlier version from the same partition. `partitions` is the
+    /// number of the topic's partitions.
     pub(super) fn add(
         &mut self,
         context: &mut Context<'_>,
@@ -155,6 +157,7 @@ impl Changes {
         change.versions.retain(|known| known.partition != version.partition);
         change.versions.push(version);
 
+        // With one partition, no older version can follow a tombstone, so the key is forgotten at once.
         match latest(&change.versions) {
             Some(Content::Tombstone { .. }) if partitions == 1 => change.versions.clear(),
             Some(Content::Tombstone { read_at }) => {

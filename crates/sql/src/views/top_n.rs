@@ -110,7 +110,8 @@ fn keep_all(context: &mut Context<'_>, top: &TopN, prefix: &[u8], deltas: Vec<De
     first_entries(context, top, prefix)
 }
 
-/// Replaces the `stored` entries of a partition that only grows with those of its new winners, and returns these.
+/// Replaces the `stored` entries of a partition that only grows with those of its new winners, which are the rows
+/// within the limit. Returns entries that include all winners. `prefix` is the start of the partition's store keys.
 fn keep_winners(
     context: &mut Context<'_>,
     top: &TopN,
@@ -122,6 +123,8 @@ fn keep_winners(
     let mut key = Vec::with_capacity(KEY_CAPACITY);
     for Delta { row, count, .. } in deltas {
         start_key(&mut key, top, prefix, &row);
+
+        // A row that sorts after all entries of a full partition cannot win.
         if entries.len() == top.limit && entries.last_key_value().is_some_and(|(last, _)| **last < *key) {
             continue;
         }

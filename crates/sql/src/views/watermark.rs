@@ -89,6 +89,7 @@ pub(super) fn apply(context: &mut Context<'_>, deltas: Vec<Delta>) -> Result<()>
                 continue;
             }
             Some(time) => {
+                // A time too far in the future counts as now, so that it cannot make all other rows late.
                 is_ahead = time > now.saturating_add(CLOCK_SKEW_MICROS_MAX);
                 latest = latest.max(Some(if is_ahead { now } else { time }));
             }

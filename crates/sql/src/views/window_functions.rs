@@ -113,6 +113,8 @@ impl<'a> Partition<'a> {
         index: usize,
         last_frame: &mut Frame,
     ) -> Result<Option<Value>> {
+        // A group is a run of peers: rows that sort equal. `group_starts` has the first row of each group, and then
+        // the number of rows.
         let count = self.rows.len();
         let group = self.groups[index];
         let whole = |number: usize| Value::Bigint(number as i64);
@@ -125,10 +127,14 @@ impl<'a> Partition<'a> {
             }
             WindowCall::CumeDist => Value::Double(self.group_starts[group + 1] as f64 / count as f64),
             WindowCall::Ntile(buckets) => whole(tile(index, count, *buckets as usize)),
+
+            // This is `lead`, or `lag` if `rows` is negative. `default` is the index of a column.
             WindowCall::Shifted { column, rows, default } => {
                 let other = index.checked_add_signed(*rows as isize).and_then(|other| self.rows.get(other));
                 other.map_or(&self.rows[index][*default], |other| &other[*column]).clone()
             }
+
+            // `position` counts from 1, or from -1 for the last row of the frame.
             WindowCall::Nth { column, position, frame } => {
                 let mut rows = self.rows[self.frame(*frame, index)].iter();
                 let skipped = position.unsigned_abs() as usize - 1;

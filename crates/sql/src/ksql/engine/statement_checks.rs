@@ -65,7 +65,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Refuses settings of the WITH clause that are out of range or that would have no effect.
+    /// Refuses settings of the WITH clause that are out of range or that would have no effect. A statement that is
+    /// replayed from an older format of the command topic skips the checks that are newer than that format, and a
+    /// legacy statement (format 1) skips all.
     pub(super) fn check_settings(&self, create: &Create, source: &Source) -> Result<()> {
         if self.catalog.is_legacy() {
             return Ok(());

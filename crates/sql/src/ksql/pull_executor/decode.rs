@@ -47,6 +47,7 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
+    /// Creates a decoder that builds only the columns that the scan uses, and the source's TIMESTAMP column.
     pub(crate) fn new(scan: &Scan) -> Result<Self> {
         let source = scan.source.clone();
         let (columns, scope, _) = Columns::of(&source, &source.name);
@@ -62,6 +63,7 @@ impl Decoder {
             Ok(PartDecoder { codec: source.codec(is_key)?, used: used.collect(), buffer: Vec::new() })
         };
 
+        // A scan is plain if it uses only columns of the record's value, and the source has no header columns.
         let is_plain =
             scope.0.iter().zip(&scan.used).all(|(slot, is_used)| !is_used || slot.part == Part::Value)
                 && source.schema.0.iter().all(|column| matches!(column.role, Role::Key | Role::Value));
@@ -186,6 +188,8 @@ impl Decoder {
 
     /// Decodes a record, and leaves the complete row in the value's buffer.
     fn read(&mut self, record: &RawRecord<'_>) -> Result<(), BoxError> {
+        // A windowed key has a serde of its own. For any other key or value, `prefixed` returns the bytes in the form
+        // that the codec reads, since the schema id may be in a header.
         let header = record.place.key_id_header();
         let key = match (record.key, &self.windowed_key, &mut self.key) {
             (None, ..) => None,
@@ -213,6 +217,7 @@ impl Decoder {
             return Err("the TIMESTAMP column is null, negative or unreadable".into());
         }
 
+        // A plain row is only padded with nulls. Any other row gets its headers, pseudocolumns and key columns.
         *values = row.0;
         match self.width_if_plain {
             Some(width) if values.len() == width => {}

@@ -76,12 +76,15 @@ impl Members for Cells {
         text: &str,
         range: Range<usize>,
     ) -> Option<()> {
+        // A member whose name matches the column exactly wins over one that differs in case.
         if found < self.matches[index] {
             return Some(());
         }
         self.matches[index] = found;
 
-        // Returning `None` leaves the whole record to the row decoder.
+        // Returning `None` leaves the whole record to the row decoder. `unscaled(n)` is the number times 10^n, if that
+        // is an integer. The range of a text includes its quotes. `is_sampled` says that the columns were guessed from
+        // a sample of the records.
         let cell = &mut self.cells[index];
         match (token, &self.columns[index].kind) {
             (Token::Text, SqlType::String) => cell.set_text(range.start + 1..range.end - 1),
@@ -109,6 +112,8 @@ impl Members for Cells {
             (_, SqlType::Timestamp) if let Some(micros) = read_micros(&text[range.clone()]) => {
                 *cell = Cell::Value(standard_sql::exact_timestamp(micros))
             }
+
+            // A number is valid in a STRING column, so it needs no conversion if the column is unused.
             (Token::Number { .. }, SqlType::String) if !self.used[index] => {}
             (_, kind) if self.reports_omissions && is_nested(kind) => return None,
             // The row decoder checks whether numbers fit the inferred types.
@@ -143,6 +148,10 @@ impl DirectDecoder {
     fn new(scan: &Scan) -> Result<Option<Self>> {
         let (source, columns) = (&scan.source, scan.source.schema.values());
         let count = columns.len();
+
+        // A value is plain if it is a record of the columns without an envelope, and if no column or timestamp needs a
+        // window, a header or a TIMESTAMP column. For `is_wrapped` and `codec`, `true` selects the key, and `false`
+        // the value.
         let is_plain = source.value.is_wrapped(count, false)
             && source.value.envelopes.is_empty()
             && source.windowing.is_none()
@@ -172,7 +181,10 @@ impl DirectDecoder {
         Ok(Some(Self { topic: source.topic.clone(), value, key_codec: source.codec(true)?, key: Vec::new() }))
     }
 
-    /// Returns `None` without appending if the record is left to the row decoder.
+    /// Appends a record to `rows`. Returns `None` without appending if the record is left to the row decoder.
+    ///
+    /// The slots of a source are its value columns, then the timestamp, partition and offset, then its key columns.
+    /// `used` has a flag for each slot, and `slots` gives the slot of each column of `rows`.
     fn append(
         &mut self,
         record: &RawRecord<'_>,

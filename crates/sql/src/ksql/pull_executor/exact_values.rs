@@ -32,9 +32,11 @@ pub(super) fn read_micros(raw: &str) -> Option<i64> {
     millis.checked_mul(1000)?.checked_add((nanos + 500) / 1000)
 }
 
-/// Reads the used members of a JSON value again, after its decoder has noted a loss in some member. Returns the worst
-/// loss among the used members.
-/// `keep_micros` gets the slot and the microseconds of a timestamp, and returns whether it has kept them.
+/// Reads the used members of a JSON value again, after its decoder has `noted` a loss in some member. Returns the
+/// worst loss among the used members, or `noted` if the value cannot be read as a JSON object.
+///
+/// `used` has a flag for each value column. `keep_micros` gets the slot and the microseconds of a timestamp, and
+/// returns whether it has kept them.
 pub(super) fn used_loss(
     source: &Source,
     used: &[bool],
@@ -61,6 +63,7 @@ pub(super) fn used_loss(
         if column.kind != SqlType::Timestamp
             || !read_micros(raw.get()).is_some_and(|micros| keep_micros(slot, micros))
         {
+            // Only the loss of this conversion matters, not its value.
             worst = worst.max(Loss::during(|| read_value(raw.get(), &column.kind)).1);
         }
     }

@@ -56,7 +56,8 @@ impl Binder<'_> {
         let mut plan = self.joined(query, &named.iter().copied().chain(&query.named).collect::<Vec<_>>())?;
         let reads_stream = plan.reads_stream();
 
-        // The position of a table's row changes with every update.
+        // The position of a table's row, its ROWPARTITION and ROWOFFSET, changes with every update, so a pull query of
+        // one table cannot use it.
         let hides_position = query.emit.is_none() && query.joins.is_empty();
         if let Some(condition) = &query.filter {
             let (condition, _) = plan.scope.condition(condition, "WHERE", self.catalog)?;
@@ -73,7 +74,8 @@ impl Binder<'_> {
         }
 
         // The keys of ORDER BY that are not selected become extra items after the first `count`. `arrange` drops them
-        // again.
+        // again. The two flags of `items` say that the query is a client's, and that reserved names such as ROWTIME
+        // are allowed.
         let mut scope = plan.scope.clone();
         add_window_bounds(&mut scope, query);
         let mut items = items(&scope, None, &select, self.catalog, true, true)?;
@@ -299,8 +301,13 @@ impl Binder<'_> {
         Ok(plan)
     }
 
+    /// Finds the function that an OVER expression calls, and checks its arguments. Returns the function and the type
+    /// of its result.
     fn window_function(&self, over: &Over, scope: &Scope) -> Result<(WindowFunction, SqlType)> {
         let kinds = &scope.kinds();
+
+        // The parts after the arguments are the expressions of PARTITION BY and ORDER BY. They are compiled only to
+        // check their types.
         over.parts()
             .into_iter()
             .skip(over.arguments.len())
@@ -323,6 +330,8 @@ impl Binder<'_> {
             (name, arguments) if is_aggregate(name) => {
                 let call =
                     Expression::Call { name: name.to_owned(), arguments: arguments.to_vec(), at: over.at };
+
+                // The last argument says that the aggregate has no session windows.
                 let used = Used::new(&call, scope, self.catalog, self.properties, Input::Batch, false)?;
                 let kind = used.result.clone();
                 (WindowFunction::Aggregate(used), kind)

@@ -8,6 +8,7 @@ use crate::ksql::streaming_query::Scope;
 use crate::syntax::expression::Expression;
 
 impl Plan {
+    /// Describes this operator and its inputs as a tree of steps.
     pub(crate) fn outline(&self) -> Step {
         let shown = |scope: &Scope, all: &[Expression]| {
             all.iter().map(|expression| scope.shown(expression)).collect::<Vec<_>>()
@@ -20,6 +21,7 @@ impl Plan {
             Node::Values(rows) => ("Values", format!("{} rows", rows.len())),
             Node::Filter(input, conditions) => ("Filter", shown(&input.scope, conditions).join(" AND ")),
             Node::Project(_, values) => {
+                // The optimizer has replaced the unused columns by null, so nulls are not shown.
                 let used = self.scope.0.iter().zip(values).filter(|(_, value)| **value != Expression::Null);
                 ("Project", used.map(|(slot, _)| &*slot.name).collect::<Vec<_>>().join(", "))
             }
@@ -33,6 +35,7 @@ impl Plan {
             }
             Node::Over(input, over, _) => ("Window", input.scope.shown(&Expression::Over(over.clone()))),
             Node::Join(join) => {
+                // A right key refers to the right input's slots, which follow those of the left in the joined row.
                 let width = join.left.scope.0.len();
                 let key = |(left, right): &(Expression, Expression)| {
                     format!(
@@ -56,6 +59,8 @@ impl Plan {
                 ("Sort", keys.join(", "))
             }
             Node::Limit { offset: 0, count, .. } => ("Limit", count.to_string()),
+
+            // An OFFSET without LIMIT has the greatest count.
             Node::Limit { offset, count: usize::MAX, .. } => ("Limit", format!("all after {offset}")),
             Node::Limit { offset, count, .. } => ("Limit", format!("{count} after {offset}")),
         };

@@ -11,6 +11,8 @@ use crate::syntax::statement::Kind;
 /// Whether the user may know that a source exists.
 pub(crate) type Visible<'a> = &'a dyn Fn(&Source) -> bool;
 
+/// Returns the table of `information_schema` with this name, as a plan of constant rows. Only the sources that
+/// `visible` accepts are listed.
 pub(super) fn table(name: &str, catalog: &Catalog, visible: Visible<'_>) -> Result<Plan> {
     let sources = catalog.sources.values().filter(|source| visible(source));
     let row = |source: &Source, rest: Vec<Value>| {

@@ -39,7 +39,7 @@ fn slot_of(expression: &Expression) -> Option<usize> {
     if let Expression::Slot(slot) = expression { Some(*slot) } else { None }
 }
 
-/// Returns the plan with `conditions` applied to its rows.
+/// Returns the plan with `conditions` applied to its rows, each as close to the scans as it can be.
 fn push_down(
     Plan { node, scope }: Plan,
     mut conditions: Vec<Expression>,
@@ -65,6 +65,8 @@ fn push_down(
             Node::Explode(below(input, moved)?, explode)
         }
         Node::Aggregate(input, aggregation) => {
+            // The groups are the last slots of the result, and only conditions on them can move. An aggregate without
+            // GROUP BY returns a row even for no input, so nothing moves through it.
             let first = scope.0.len() - aggregation.groups.len();
             let group = |slot: usize| slot_of(&aggregation.groups[slot.checked_sub(first)?]);
             let moved = if aggregation.is_global { Vec::new() } else { take_movable(&mut conditions, group) };
@@ -72,7 +74,8 @@ fn push_down(
         }
         Node::Join(join) => Node::Join(push_into_join(join, &mut conditions, properties)?),
         Node::Distinct(input) => Node::Distinct(below(input, take_movable(&mut conditions, Some))?),
-        // A sort with a `top` has a limit above it, and no condition moves through a limit, so this is safe.
+        // A sort that keeps only its `top` rows has a limit above it, and no condition moves through a limit, so this
+        // is safe.
         Node::Sort { input, keys, top } => {
             Node::Sort { input: below(input, take_movable(&mut conditions, Some))?, keys, top }
         }
@@ -98,7 +101,8 @@ fn push_into_join(mut join: Join, above: &mut Vec<Expression>, properties: &Prop
         join.conditions.append(above);
     }
 
-    // WHERE may filter a side whose columns are never padded with nulls, and ON a side whose unmatched rows are dropped.
+    // A side is preserved if its unmatched rows are returned. WHERE may filter a side whose columns are never padded
+    // with nulls, and ON a side whose unmatched rows are dropped.
     if !preserves_right {
         left.extend(take_movable(above, in_left));
     }
@@ -144,7 +148,8 @@ fn implied(condition: &Expression) -> Vec<&Expression> {
     }
 }
 
-/// Splits an equality between the sides into two expressions whose equal values have equal sort keys.
+/// Splits an equality between the sides into two expressions whose equal values have equal sort keys. Each expression
+/// refers to the slots of its own side. Returns `None` for any other condition.
 fn join_key(condition: &Expression, join: &Join) -> Option<(Expression, Expression)> {
     let Expression::Compare(Comparison::Equal, a, b) = condition else { return None };
     let width = join.left.scope.0.len();
@@ -161,6 +166,9 @@ fn join_key(condition: &Expression, join: &Join) -> Option<(Expression, Expressi
         compile(&left, &join.left.scope.kinds()).ok()?.kind?,
         compile(&right, &join.right.scope.kinds()).ok()?.kind?,
     );
+
+    // Numbers of different types are cast until both sides are integers, decimals or doubles. DECIMAL(19, 0) holds
+    // every BIGINT.
     let comparable = |value: Expression, own: &SqlType, other: &SqlType| match (own, other) {
         _ if own == other => Some(value),
         (

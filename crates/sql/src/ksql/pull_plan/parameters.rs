@@ -6,7 +6,8 @@ use crate::expression::compile;
 use crate::syntax::expression::Expression;
 
 impl Plan {
-    /// Fills the unknown entries of `kinds` as far as the plan, which must not be optimized, decides them.
+    /// Fills the unknown entries of `kinds`, which has one entry for each parameter, as far as the plan decides them.
+    /// The plan must not be optimized.
     pub(crate) fn infer_parameters(&self, kinds: &mut [Option<SqlType>]) {
         let (scope, expressions): (_, Vec<&Expression>) = match &*self.node {
             Node::Filter(input, all) | Node::Project(input, all) => (&input.scope, all.iter().collect()),
@@ -33,6 +34,7 @@ impl Plan {
                 | Expression::Between(..)
                 | Expression::In(..)
                 | Expression::Arithmetic(..) => {
+                    // The parameter gets the type of the first operand that has one.
                     parts.iter().find_map(|part| compile(part, &slots).ok()?.kind)
                 }
                 _ => None,

@@ -60,6 +60,9 @@ fn hull(a: RangeInclusive<i64>, b: RangeInclusive<i64>) -> RangeInclusive<i64> {
 /// A range that contains every value of an integer slot for which the condition holds.
 fn range(slot: usize, condition: &Expression) -> RangeInclusive<i64> {
     let is_slot = |expression: &Expression| *expression == Expression::Slot(slot);
+
+    // Returns the range for `slot <how> other`, or for `other <how> slot` if mirrored. Only an integer constant gives
+    // a bound.
     let compared = |how: Comparison, other: &Expression, is_mirrored: bool| {
         let constant =
             (other.slots().is_empty() && !is_random(other)).then(|| compile(other, &[]).ok()).flatten();

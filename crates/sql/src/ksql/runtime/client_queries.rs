@@ -64,6 +64,8 @@ impl Server {
         text: &str,
         session: &Session,
     ) -> Result<Results, Rejection> {
+        // This authorizes the query. The tenant holds the quotas and limits of the session's user: a turn limits how
+        // many of the user's requests evaluate expressions at once, and a slot how many queries run.
         let engine = self.engine_for(query, session).await?;
         self.check_properties(session)?;
         let tenant = self.0.tenants.of_session(session).await;
@@ -94,7 +96,7 @@ impl Server {
         Ok(results)
     }
 
-    /// Plans a query without running it.
+    /// Plans a query without running it: as a pull query if it has no EMIT, and as a push query otherwise.
     pub(crate) async fn explain(&self, query: &Query, session: &Session) -> Result<Explained, Rejection> {
         let engine = self.engine_for(query, session).await?;
         let sources = query
@@ -105,6 +107,7 @@ impl Server {
             .into_iter()
             .collect();
 
+        // A turn limits how many of the user's requests evaluate expressions at once.
         let tenant = self.0.tenants.of_session(session).await;
         let _turn = tenant.turn().await;
         let plan_push = || {

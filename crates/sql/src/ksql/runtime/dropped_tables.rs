@@ -108,6 +108,7 @@ impl Server {
         ranges: Ranges,
         quotas: &Arc<Quotas>,
     ) -> Result<Option<TableTopic>> {
+        // The end offsets at the time of the DROP must be known, and the topic must not have been created again since.
         let Some(dropped) = self.read(|state| state.table_topics.of(table)) else { return Ok(None) };
         let Some(ends) = &dropped.ends else { return Ok(None) };
         let topic = topics::describe(&self.0.admin, &table.topic).await?;

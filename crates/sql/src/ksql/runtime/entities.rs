@@ -16,7 +16,7 @@ use crate::server::command_replay::Outcome;
 use crate::server::session::Session;
 use crate::syntax::statement::{Assert, Statement};
 
-/// Returns the command status entity of a statement that changed something.
+/// Returns the command status entity of a statement that changed something. `text` is the statement's SQL.
 pub(crate) fn status(statement: &Statement, text: &str, outcome: &Outcome) -> Json {
     if let Statement::Terminate(_) = statement {
         return entity(
@@ -37,6 +37,8 @@ pub(crate) fn status(statement: &Statement, text: &str, outcome: &Outcome) -> Js
         Statement::Drop { kind, name, .. } => (kind.word(), name.clone(), "drop"),
         Statement::Alter { kind, name, .. } => (kind.word(), name.clone(), "alter"),
         Statement::InsertSelect { target, .. } => ("stream", target.clone(), "create"),
+
+        // PAUSE and RESUME are named by their query.
         _ => ("query", outcome.query.clone().unwrap_or_default(), "execute"),
     };
 
@@ -77,7 +79,8 @@ pub(crate) fn schema(kind: &SqlType) -> Json {
     json!({"type": name, "fields": fields, "memberSchema": member})
 }
 
-/// Executes a read-only statement and returns its entity.
+/// Executes a statement that does not go through the command topic, such as SHOW, DESCRIBE or CREATE CONNECTOR, and
+/// returns its entity. `text` is the statement's SQL.
 pub(crate) async fn answer(
     server: &Server,
     statement: &Statement,
@@ -110,7 +113,8 @@ pub(crate) async fn answer(
     }
 }
 
-/// Executes ASSERT: waits until a topic or schema exists, or no longer exists.
+/// Executes ASSERT: waits until a topic or schema exists, or, if `exists` is false, until it no longer does. `timeout`
+/// is in milliseconds.
 async fn assert(
     server: &Server,
     what: &Assert,

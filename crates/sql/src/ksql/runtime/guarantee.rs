@@ -41,7 +41,8 @@ impl Server {
         Ok((AT_LEAST_ONCE.to_owned(), Some(warning)))
     }
 
-    /// Probes whether the cluster allows transactions for an application. Returns the reason if it refuses them.
+    /// Probes whether the cluster allows transactions for an application. Returns the reason if it refuses them, and
+    /// `None` if it allows them. A success is remembered, so later calls do not probe.
     pub(crate) async fn refusal_of_transactions(&self, application: &str) -> Result<Option<String>> {
         if self.0.has_transactions.load(Ordering::Relaxed) {
             return Ok(None);
@@ -62,6 +63,7 @@ impl Server {
                 | TransactionError::Fatal(error),
             )) => error,
             Err(_) => {
+                // A timeout counts as a refusal only if the cluster answers other requests.
                 self.0.admin.describe_cluster().await.map_err(unreachable)?;
                 return Ok(Some("it has no transaction coordinator".to_owned()));
             }

@@ -86,6 +86,7 @@ impl Server {
             }
         }
 
+        // Find the running queries whose statements are not in the file.
         let engine = self.engine(&session);
         let advice = format!("is not in {file}, and keeps running; start without {PROPERTY} to terminate it");
         let mut unlisted: Vec<_> = engine

@@ -80,6 +80,8 @@ pub(crate) struct Queries {
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Queries {
+    /// Spawns the task that keeps the running queries in line with `state`, and returns its handle. `server_id` stays
+    /// the same across restarts of this server.
     pub(crate) fn start(
         options: &Secured<Options>,
         admin: Admin,
@@ -264,7 +266,8 @@ impl Runner {
     async fn round(&mut self, change: u64) {
         let mut wanted: Vec<Persistent> = self.state.read().engine.queries.values().cloned().collect();
 
-        // The errors of a query that reads the processing log would feed it.
+        // Write the queries' new errors to the processing log. A query that reads that log is left out, because its
+        // errors would feed it.
         for query in wanted.iter().filter(|query| {
             query.planned.reads.iter().all(|source| Some(&*source.topic) != self.processing_log.topic())
         }) {
@@ -294,13 +297,22 @@ impl Runner {
         health.retain(|id, _| wanted.iter().all(|query| query.id != *id));
         for (id, _) in health.extract_if(.., |id, _| !self.stopping.contains_key(id)) {
             let id = application(&self.options.service_id, &id);
+
+            // The supervisor suspends a query that has repeatedly crashed the process. A terminated query needs no
+            // such mark.
             suspension::resume(|work| work == id);
             state_dir::remove(&self.options.state_dir, &state_dir::name(&id));
         }
+
+        // A failure that has stopped its query for good is forgotten once that plan is no longer to run. Any other
+        // failure is forgotten when its query is paused or terminated.
         self.failures.retain(|id, failure| match &failure.stopped {
             Some(planned) => runs(id, planned),
             None => wanted.iter().any(|query| query.id == *id && !query.is_paused),
         });
+
+        // `health` now holds only the terminated queries that are still stopping. If there are none, those who wait
+        // for this change are told.
         if health.is_empty() {
             self.ends.send_replace(change);
         }
@@ -311,8 +323,7 @@ impl Runner {
         self.wait_for_stops().await;
 
         // A source is older than the sources that are computed from it, so in this order a stopped query is known
-        // before its readers are visited.
-        // A source is older than those that are computed from it.
+        // before its readers are visited. INSERT INTO queries, which create no source, come last.
         wanted.sort_by_key(|query| (query.planned.creates.is_none(), query.sink.id));
         let mut incomplete = BTreeMap::new();
         for query in wanted {
@@ -444,6 +455,8 @@ impl Runner {
     async fn supervise(&mut self, query: &Persistent, incomplete: &BTreeMap<String, String>) -> Health {
         let id = application(&self.options.service_id, &query.id);
         if query.is_paused {
+            // PAUSE lifts the suspension that the supervisor imposes on a query that has repeatedly crashed the
+            // process.
             suspension::resume(|work| work == id);
             return Health::of("PAUSED");
         }
@@ -472,6 +485,7 @@ impl Runner {
             return Health::of("REBALANCING");
         }
 
+        // An application that has ended by itself has failed. `state` is `None` if no application exists.
         let state = self.running.get(&query.id).map(|running| running.streams.state());
         if let Some(StreamsState::PendingShutdown | StreamsState::Error | StreamsState::NotRunning) = state
             && let Some(Running { planned, streams, .. }) = self.running.remove(&query.id)
@@ -479,6 +493,7 @@ impl Runner {
             self.record_failure(&query.id, planned, streams).await;
         }
 
+        // A failure has `stopped` set if a restart would fail in the same way.
         let failure = self.failures.get(&query.id);
         if let Some(Failure { error, stopped: Some(_), .. }) = failure {
             return Health::stopped(format!("{error} The query is stopped; PAUSE and RESUME restart it."));
@@ -493,6 +508,8 @@ impl Runner {
             processed: self.running.get(&query.id).map_or(0, Running::processed),
             ..Health::default()
         };
+
+        // The query is started only if it has no application, and the delay after its last failure has passed.
         if state.is_some() || failure.is_some_and(|last| Instant::now() < last.retry_at) {
             return health;
         }
@@ -538,6 +555,8 @@ impl Runner {
             Err(error) => return Health { error: Some(error.message), ..Health::of("ERROR") },
         }
 
+        // These values are kept so that later rounds can detect changes: of the quotas, of the configs that limit the
+        // output topic's records, and of the number of skipped records.
         let pacing = quotas.clone().map(|quotas| (quotas.clone(), quotas.records_per_poll()));
         let properties = self.properties_of(query);
         let limits = self.limits(query).await;
@@ -600,8 +619,8 @@ pub(crate) async fn skip_history(
     commit.await.map_err(crate::server::unreachable)
 }
 
-/// Starts a topology. Unreadable records are counted and skipped. With a `server_id`, the application takes its tasks
-/// back at once after a crash of this server, instead of waiting for the session timeout.
+/// Starts a topology as the application `id`. Unreadable records are counted and skipped. With a `server_id`, the
+/// application takes its tasks back at once after a crash of this server, instead of waiting for the session timeout.
 pub(crate) async fn start(
     options: &Secured<Options>,
     id: &str,
@@ -662,6 +681,7 @@ pub(crate) async fn start(
             OnError::Continue
         });
 
+    // All properties but those of the SQL layer itself configure the application.
     for (name, value) in properties.0.iter().filter(|(name, _)| !is_own(name)) {
         builder = builder.set(name.strip_prefix("ksql.streams.").unwrap_or(name), value)?;
     }

@@ -64,6 +64,7 @@ impl ProcessingLog {
         let producer = self.producer.clone();
         if !records.is_empty() {
             tokio::spawn(async move {
+                // Only the last record's delivery is awaited and reported.
                 let mut last = None;
                 for record in records {
                     last = Some(producer.send(record).await);
@@ -85,6 +86,8 @@ impl Server {
         let properties = &self.0.properties;
         let name = |name: &str| format!("{PREFIX}{name}");
 
+        // Both `auto.create` properties default to false. Another server may create the topic at the same time, which
+        // is no error.
         if properties.is(&name("topic.auto.create"), false)
             && crate::server::topics::describe(&self.0.admin, topic).await?.is_none()
         {

@@ -91,8 +91,12 @@ impl Server {
                 "Pull queries on streams are disabled: ksql.query.pull.stream.enabled is false. Add EMIT CHANGES.",
             ));
         }
+
+        // This refuses the table of a query that has stopped for good, because it holds partial totals.
         plan.scans().iter().try_for_each(|scan| self.check_current(&scan.source))?;
 
+        // `fetch_keys` returns rows only for a small lookup. Brief expressions only copy and compare a few values, so
+        // a worker of the runtime may evaluate them.
         let inline = match self.fetch_keys(&plan).await? {
             Some(fetched) => {
                 tenant.quotas.pace(QuotaType::Fetch, fetched.0.iter().map(Bytes::len).sum()).await;
@@ -176,7 +180,8 @@ impl Server {
             .ok_or_else(|| Error::server(format!("The topic '{topic}' of {name} does not exist.")))
     }
 
-    /// Waits until the user and the server may run another query.
+    /// Waits until the user and the server may run another query, and returns the memory, threads and disk space that
+    /// the query may use. `properties` are those of the session.
     pub(crate) async fn admit(&self, tenant: &Tenant, properties: &Properties) -> Result<Admission> {
         let slot = tenant.slot().await?;
         let permit = tokio::time::timeout(QUEUE_TIMEOUT, self.0.pull_permits.clone().acquire_owned())
@@ -193,7 +198,8 @@ impl Server {
             |limit| self.read(|state| state.engine.properties.limit(limit)).min(properties.limit(limit));
         let own = limit(limits::MEMORY);
 
-        // Only the default memory limit is extended by a loan. A limit that someone has set holds as it is.
+        // A loan from the memory that all queries share extends the server's limit: as far as possible if no limit is
+        // set, and otherwise only up to the session's value.
         let wanted =
             properties.get(limits::MEMORY.0).map_or(u64::MAX, |_| properties.limit(limits::MEMORY) - own);
         let loan = self.0.shared_memory.lend(wanted);
@@ -210,6 +216,8 @@ impl Server {
         })
     }
 
+    /// Starts a plan on a thread of its own, once the query is admitted. Returns the receiver of its rows. Dropping
+    /// the receiver cancels the query.
     async fn run_on_thread(
         &self,
         plan: Plan,
@@ -308,6 +316,8 @@ fn run_inline(
     if size > INLINE_BYTES_MAX {
         return Ok(None);
     }
+
+    // The channel has room for all rows, so no send fails.
     let (sender, rows) = mpsc::channel(found.len().max(1));
     for values in found {
         drop(sender.try_send(Ok(Found { values, is_gone: false })));

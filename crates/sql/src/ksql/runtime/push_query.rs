@@ -46,7 +46,8 @@ fn name(query: &Query) -> String {
 }
 
 impl Server {
-    /// Starts a query with EMIT. `/close-query` and TERMINATE end it by its id.
+    /// Starts a query with EMIT. `/close-query` and TERMINATE end it by its id. `slot` counts toward the user's limit
+    /// of running queries until the query ends.
     pub(crate) async fn push(
         &self,
         query: &Query,
@@ -58,7 +59,9 @@ impl Server {
         let id = name(query);
         let (stop, stopped) = watch::channel(false);
 
-        // Filtering and projecting one stream needs no application.
+        // Filtering and projecting one stream needs no streams application, so the planner of pull queries is tried
+        // first. Its errors are ignored, because any other query is planned again below. The closure shows no source
+        // in `information_schema`.
         let simple =
             crate::ksql::pull_plan::plan(query, &engine.catalog, &engine.properties, &|_| false).ok();
         let mut results = if let Some((plan, schema)) = simple
@@ -66,6 +69,8 @@ impl Server {
         {
             let topic = plan.scans()[0].source.topic.clone();
             let mut scan = TopicScan::connect(self, &quotas).await?;
+
+            // Read all partitions (`0..=i64::MAX`), with no lower bound on the timestamp (0), and with no end offset.
             let ranges = scan.ranges(&topic, &(0..=i64::MAX), 0).await?.into_iter();
             let is_from_start = engine.properties.starts_at_earliest();
             scan.add(
@@ -138,7 +143,8 @@ impl Server {
         persistent_queries::delete_group(&self.0.admin, application).await;
     }
 
-    /// Runs a query as its own streams application, whose topics are deleted when it ends.
+    /// Runs a query as its own streams application, whose topics are deleted when it ends. The query ends at its
+    /// LIMIT, when its client has left, or when `stop` becomes true.
     async fn application(
         &self,
         id: &str,
@@ -152,6 +158,9 @@ impl Server {
         let finished = Arc::new(watch::channel(rows_left.load(Ordering::Relaxed) == 0).0);
         let finish = finished.clone();
         let errors = sender.clone();
+
+        // The application's thread calls this for each result. Rows beyond the LIMIT are dropped, and a full queue
+        // blocks the thread. `is_gone` marks a deleted row of a table.
         let deliver = move |Delivered { row, is_gone }: Delivered<'_>| {
             if rows_left
                 .try_update(Ordering::Relaxed, Ordering::Relaxed, |rows_left| rows_left.checked_sub(1))
@@ -177,6 +186,8 @@ impl Server {
         internal_topics::check_names(&application, &planned)?;
 
         if !engine.properties.starts_at_earliest() {
+            // A table's existing rows are skipped only if the session has set the property itself, and no join or
+            // GROUP BY needs them.
             let tables_too = query.joins.is_empty()
                 && query.group_by.is_none()
                 && engine.properties.get("auto.offset.reset").is_some();
@@ -311,6 +322,8 @@ impl Follower {
                     topics::describe(&self.server.0.admin, &self.topic),
                 )
                 .await;
+
+                // If the topic cannot be described in time, no partition is added until the next check.
                 let count = if let Ok(Ok(Some(topic))) = described { topic.partitions.len() } else { 0 };
                 let new = (self.scan.partitions()..count).map(|index| {
                     (client::TopicPartition::new(self.topic.as_str(), index as i32), 0..i64::MAX)

@@ -41,6 +41,9 @@ fn check(query: &Persistent, watched: &Watched, health: Health, round: &mut Roun
     let new = |code, cause: String| Finding::new(watched.part.subject.clone(), code, cause);
     let problems = &query.planned.problems;
     let now_ms = round.now_ms;
+
+    // The sum of the committed offsets changes whenever the query makes progress. `stall` is the lag and the time of
+    // the last progress, if the query is stalled.
     let position =
         round.offsets.committed(&watched.group).map(|(_, next)| next.offset.0).fold(0, i64::wrapping_add);
     let stall = round.stall(watched, position);
@@ -58,8 +61,9 @@ fn check(query: &Persistent, watched: &Watched, health: Health, round: &mut Roun
 
     let example = || problems.last().pop().unwrap_or_default();
     if round.lacks_input(watched) {
-        // The missing input is the cause of whatever else is wrong.
+        // `lacks_input` has reported the missing input, which is the cause of whatever else is wrong.
     } else if let Some(reason) = health.reason {
+        // The server has paused the query. That is reported only once it has lasted for `PAUSE_MS`.
         round.suspect(new(Code::QueryFailed, reason), PAUSE_MS);
     } else if health.state == "ERROR" {
         round.report(new(Code::QueryFailed, health.error.unwrap_or_default()));

@@ -114,7 +114,7 @@ impl Server {
         session: &mut Session,
         warnings: &mut Vec<String>,
     ) -> Result<Option<Json>, Rejection> {
-        // The id of a push query is known only to its client.
+        // The id of a push query is known only to its client, so ending that query needs no authorization.
         if let Statement::Terminate(Some(id)) = statement
             && self.0.clients.remove(id)
         {
@@ -127,6 +127,9 @@ impl Server {
             return Ok(Some(entities::explained(&self.explain(query, session).await?, text, session)));
         }
 
+        // A caller who may delete a source may also terminate a query whose owner may no longer read it, and
+        // `revoked_reader` is that query. Shadowing means that another user's source has the name of a topic which
+        // that user may not read.
         session.revoked_reader = self.revoked_reader(statement, session).await?;
         self.authorize(statement, session)?;
         self.check_not_shadowing(&named_sources(statement), session).await?;
@@ -144,8 +147,11 @@ impl Server {
                 let mut engine = self.engine(session);
                 let source = crate::ksql::insert_values::target(&engine.catalog, target)?;
                 self.authorize_write(&session.caller, &source.topic)?;
+
+                // `true` says that SQL writes the topic, so the registered schema must have all columns.
                 schema_registry::register(&self.0.registry, source, true).await?;
 
+                // The framing puts the key's schema id in a header if the topic's keys have it there.
                 let framing = self.key_framing(source).await;
                 let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
                 let now = now.map_or(0, |now| now.as_millis() as i64);
@@ -225,6 +231,7 @@ impl Server {
         }
 
         // Topics and schemas must exist before the statement is written, so a trial run finds out which it needs.
+        // `engine` is the state after the trial, and `before` holds the queries before it.
         let mut entry = self.new_entry(statement, text, session).await?;
         let (engine, effects, before) = self.read(|state| {
             let (engine, effects) = state.attempt_new(&mut entry)?;
@@ -232,6 +239,8 @@ impl Server {
             Ok::<_, Rejection>((engine, effects, state.engine.queries.clone()))
         })?;
 
+        // `dropped` is a dropped source and whether to delete its topic. `fallback` is the warning that the cluster
+        // does not allow exactly-once.
         let quotas = self.0.tenants.of_session(session).await.quotas;
         let (mut dropped, mut fallback, mut notes) = (None, None, Vec::new());
         for effect in &effects {
@@ -383,6 +392,8 @@ impl Server {
             schema_registry::register(&self.0.registry, source, query.is_some()).await?;
         }
 
+        // A new query that starts at the latest offsets skips the history of its streams, but not of its tables
+        // (`false`).
         if let Some(query) = query
             && is_new_query
             && !query.properties.starts_at_earliest()
@@ -428,7 +439,8 @@ impl Server {
         }
 
         if let Some(dropped) = self.clear_dropped_table(sink, ranges, quotas).await? {
-            // In another partition, a new row could lose against the tombstone of its key.
+            // The new table keeps the dropped table's partition count. Otherwise a key's new row and its tombstone
+            // could be in different partitions, and a reader could apply the tombstone last.
             entry.partitions.insert(topic.clone(), dropped.partitions);
             return Ok(Some(format!(
                 "The rows of the dropped table {name} were deleted from the topic '{topic}'."

@@ -34,10 +34,14 @@ struct Layout {
     kind: SqlType,
 }
 
-/// Converts a schema of Connect. `is_text` tells whether its JSON has `logical.format=text`.
+/// Returns the SQL type for a Connect schema in JSON form. `is_text` tells whether the records were written with
+/// `logical.format=text`.
 fn sql_type(schema: &Json, is_text: bool) -> SqlType {
     let name = schema["name"].as_str().unwrap_or_default();
     let parameter = |name: &str| schema["parameters"][name].as_str()?.parse::<u32>().ok();
+
+    // The last part of a schema's name is its logical type, if it has one. Strings, and all types without a
+    // counterpart, become STRING.
     match (name.rsplit('.').next().unwrap_or_default(), schema["type"].as_str().unwrap_or_default()) {
         ("Decimal", "bytes") if is_text && let Some(scale) = parameter("scale") => SqlType::decimal(
             parameter("connect.decimal.precision").unwrap_or(PRECISION_DEFAULT).max(scale),
@@ -167,6 +171,8 @@ impl Server {
             return Ok(registered_layout(topic, part, schemas));
         };
 
+        // Connect's JSON can refer to its schema in a header. The checksum shows whether the header still describes
+        // these bytes.
         let mut encoding = Encoding::new(Format::Json);
         let header = record.headers.last(SCHEMA_HEADER).flatten();
         let entry = header.as_ref().and_then(|header| SchemaEntry::find(header, part));
@@ -203,6 +209,8 @@ impl Server {
         }
         let with = With::read(&create.settings)?;
         let Some(topic) = with.text("KAFKA_TOPIC") else { return Ok(None) };
+
+        // Nothing is inferred if the statement succeeds as it is, or if the caller cannot see the topic.
         if self.read(|state| state.attempt(&mut entry.clone()).is_ok())
             || !session.caller.sees_topic(&topic)
             || topics::describe(&self.0.admin, &topic).await?.is_none()
@@ -212,12 +220,14 @@ impl Server {
 
         session.caller.topic(Operation::Read, &topic)?;
         let sample = self.sample(&topic, session).await?;
-        // The delete event of a repair has the schema of the record that it deletes.
+        // Other records are preferred to delete events, because the delete event of a repair has the schema of the
+        // record that it deletes.
         let rank = |record: &&ConsumerRecord| {
             (!record.value.as_deref().is_some_and(is_delete_event), record.timestamp)
         };
         let newest = sample.iter().filter(|record| record.value.is_some()).max_by_key(rank);
 
+        // In the calls of `format` below, `true` selects the key's format, and `false` the value's.
         let schemas =
             self.read(|state| state.restricted(state.engine.catalog.schemas.clone(), session.user.as_ref()));
         let names_format = with.format(false)?.is_some();

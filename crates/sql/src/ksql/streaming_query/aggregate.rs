@@ -93,7 +93,9 @@ pub(crate) fn add_window_bounds(scope: &mut Scope, query: &Query) {
 }
 
 impl Grouping {
-    /// Finds the aggregate calls of a query, and rewrites SELECT and HAVING to refer to the aggregated row.
+    /// Finds the aggregate calls of a query, and rewrites SELECT and HAVING to refer to the aggregated row. `items` is
+    /// the SELECT list, `is_client` says that the results go to a client rather than a topic, and `rows` says whether
+    /// the input is a stream, a table or the batch of a pull query.
     pub(crate) fn of(
         input: &Scope,
         mut items: Vec<Item>,
@@ -163,7 +165,8 @@ impl Grouping {
             used.push(Used::new(&count, input, catalog, properties, rows, has_sessions)?);
         }
 
-        // From here on, SELECT and HAVING refer to the aggregated row.
+        // From here on, SELECT and HAVING refer to the aggregated row. The flag of `rewrite` is true for SELECT, and
+        // false for HAVING.
         let is_windowed = query.window.is_some();
         let (scope, keys) = aggregated_columns(input, &used, &groups, is_windowed)?;
         let first_group = scope.0.len() - groups.len();
@@ -290,7 +293,8 @@ pub(super) struct Aggregation {
 pub(crate) const EMIT_FINAL: &str = "EMIT FINAL";
 
 impl Planner<'_> {
-    /// Plans GROUP BY with its window, its HAVING and the projection of its results.
+    /// Plans GROUP BY with its window, its HAVING and the projection of its results. `is_client` says that the results
+    /// go to a client rather than a topic.
     pub(super) fn aggregated(
         &mut self,
         relation: Relation,
@@ -309,6 +313,8 @@ impl Planner<'_> {
 
         let (input, mut names) = (&relation.output, relation.output.scope.clone());
         add_window_bounds(&mut names, query);
+
+        // With free names, a column may have a reserved name such as ROWTIME.
         let free_names = is_client || query.window.is_some();
         for item in query.select.iter().filter(|_| !free_names && query.joins.is_empty()) {
             if let SelectItem::One { value: Expression::Column { name, .. }, alias: None, at } = item {
@@ -325,6 +331,8 @@ impl Planner<'_> {
         }
         let having = having.map(|having| scope.compile(&having)).transpose()?;
 
+        // The table of an aggregate without GROUP BY shows an initial row, such as a count of 0, until its first
+        // input.
         if query.group_by.is_none() && query.window.is_none() && !is_client {
             projection.initial_row = initial_row(&totals, having.as_ref(), &projection);
             // A table that HAVING has emptied would look like one without input.
@@ -333,6 +341,8 @@ impl Planner<'_> {
             }
         }
 
+        // An update of a table subtracts the old row from the totals. That is right only if the row is evaluated as it
+        // was when it was added, so a replacement must keep the row rules, and volatile functions get a note.
         if input.is_table() {
             check_retractable(&totals, query)?;
             self.pins_row_rules = true;
@@ -400,6 +410,7 @@ impl Planner<'_> {
         groups: &[Expression],
         mut totals: Totals,
     ) -> Result<Aggregation> {
+        // Only later aggregates of a query have a number in their store's name.
         let name = self.next_name("Aggregate");
         let is_first = name == "Aggregate-1" || !self.catalog.plan_version().numbers_aggregate_stores();
         let clause = query.window.map(|window| with_delay(window, query.emit, input.delay));
@@ -423,6 +434,7 @@ impl Planner<'_> {
             None
         };
 
+        // An idle timeout closes the windows of EMIT FINAL while no records arrive.
         let timeout_ms = self.properties.limit(limits::IDLE_TIMEOUT) as i64;
         let has_timeout = timeout_ms > 0
             && query.emit == Some(Emit::Final)
@@ -526,8 +538,12 @@ fn check_retractable(totals: &Totals, query: &Query) -> Result<()> {
 }
 
 impl Aggregation {
+    /// Adds the aggregate to the topology, after `input`.
     pub(super) fn build(self, input: &Flow, builder: &Builder) -> Flow {
         let guard = builder.guard.clone();
+
+        // If each group's records are in one partition already, the stream is marked so that grouping does not
+        // repartition it.
         let stream = match input {
             Flow::Stream(stream) if self.is_in_place => &stream.mark_as_partitioned(),
             Flow::Stream(stream) => stream,
@@ -605,6 +621,7 @@ fn all_time(grouped: &KGroupedStream<Key, Row>, totals: Arc<Totals>, guard: Guar
     Flow::Table(table.try_map_values_with_key(move |key, states| results(&totals, &guard, key, None, states)))
 }
 
+/// Aggregates a grouped stream in the windows of `clause`, and computes the results from the states.
 fn in_windows(
     grouped: &KGroupedStream<Key, Row>,
     store: Materialized,
@@ -613,6 +630,9 @@ fn in_windows(
     guard: Guard,
 ) -> Flow {
     let Aggregation { emit, totals, session_values, idle_timeout, .. } = aggregation;
+
+    // An idle timeout sends heartbeats, which are records that only advance event time. They change no state, and
+    // their results are dropped.
     let has_heartbeats = idle_timeout.is_some();
     let (initial, add, merge) = (totals.clone(), totals.clone(), totals.clone());
     let initial = move || initial.before_first_record();
@@ -685,12 +705,15 @@ fn grouped_table(table: &streams::KTable<Key, Row>, aggregation: Aggregation, bu
         Ok(false)
     });
 
-    // Only a random function can exceed the budget now, after the filter has passed the row.
+    // Only a random function can exceed the budget now, after the filter has passed the row. Such a row gets an empty
+    // key and null arguments.
     let (width, budget) = (totals.clone(), guard.budget);
     let entry = move |row: &Row| {
         budget.run(|| entry(row)).flatten().unwrap_or_else(|_| (Key::default(), width.null_arguments()))
     };
 
+    // With MIN or MAX, a step before the aggregate tracks the extremes, and packs the old and the new arguments into
+    // one record.
     let (initial, add, undo, add_guard) = (totals.clone(), totals.clone(), totals.clone(), guard.clone());
     let initial = move || initial.initial();
     let store = Materialized::named(store);

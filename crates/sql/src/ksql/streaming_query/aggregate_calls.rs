@@ -38,6 +38,8 @@ pub(crate) struct Used {
 }
 
 impl Used {
+    /// Compiles the call of an aggregate function over the columns of `scope`. `has_sessions` says that the query has
+    /// session windows, whose states get merged.
     pub(crate) fn new(
         call: &Expression,
         scope: &Scope,
@@ -54,6 +56,7 @@ impl Used {
         let given: Vec<Option<SqlType>> = compiled.iter().map(|argument| argument.kind.clone()).collect();
         let (wanted, result) = aggregates::resolved(name, &given).map_err(|error| error.at(at.0))?;
 
+        // No topic stores the result of a pull query, so its sums get a wider type than their arguments.
         let result = match result {
             SqlType::Integer if input == Input::Batch && name.starts_with("SUM") => SqlType::Bigint,
             SqlType::Decimal { precision, scale } if input == Input::Batch && name == "SUM" => {
@@ -62,8 +65,8 @@ impl Used {
             result => result,
         };
 
-        // Literal arguments follow the column arguments. A function with any number of columns, such as TOPK, ends
-        // with one literal.
+        // Literal arguments follow the column arguments. A function with any number of columns (`usize::MAX`), such as
+        // TOPK, ends with one literal.
         let columns = if definition.columns == usize::MAX {
             arguments.len().saturating_sub(1)
         } else {

@@ -83,7 +83,8 @@ pub(super) fn exploded(relation: Relation, explode: Explode) -> Result<Relation>
     Ok(exploded.labeled("Explode", shown))
 }
 
-/// Replaces the table functions of a SELECT by the names of their columns.
+/// Replaces the table functions of a SELECT by the names of their columns. Returns the step that computes those
+/// columns, or `None` if the SELECT calls no table function.
 pub(crate) fn extract(
     input: &Scope,
     select: &mut [SelectItem],
@@ -134,6 +135,9 @@ pub(crate) fn extract(
         explode.functions.push(Box::new(move |row| {
             let values: Vec<Value> = arguments.iter().map(|argument| argument.evaluate(row)).collect();
             let list = function(&Call { arguments: &values, kinds: &kinds, result: &result });
+
+            // The list counts toward the row's budget. If the function fails or exceeds the budget, that is reported,
+            // and the list is empty.
             let charged = |list: Vec<Value>| Ok(budget::charge(list.len() * LISTED_BYTES).map(|()| list)?);
             list.and_then(charged).unwrap_or_else(|error| {
                 problem(format!("{name}: {error}"));

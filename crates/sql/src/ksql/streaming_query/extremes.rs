@@ -100,6 +100,7 @@ impl Processor<Key, Row, Key, Row> for Extremes {
                 store.put(&key, (count > 0).then_some(&entry))?;
             }
 
+            // The group's extreme sorts first. It replaces the value in both the old and the new arguments.
             let first = store.first_with_prefix(&Bytes::from(prefix))?;
             let extreme = first.map_or(Value::Null, |(_, entry)| entry.0[0].clone());
             for arguments in change.iter_mut().flatten() {

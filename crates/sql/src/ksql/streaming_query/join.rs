@@ -136,6 +136,8 @@ struct Timing {
 
 impl Planner<'_> {
     /// Plans one join. `is_chained` says that the left input is the result of an earlier join of the same FROM clause.
+    ///
+    /// The checks of the plan version keep an older query on the topology that it was created with.
     pub(super) fn join(
         &mut self,
         left_input: Relation,
@@ -146,6 +148,8 @@ impl Planner<'_> {
         let (left, right) = (&left_input.output, &right_input.output);
         check_source_names(left, right, join)?;
 
+        // ON is split into the equalities that form the join's key, and a residual condition that each pair must
+        // satisfy.
         let mut scope = Scope(left.scope.0.iter().chain(&right.scope.0).cloned().collect());
         let Condition { keys: on, residual } =
             join_condition::split((left, right), &scope, &join.on, self.catalog)?;
@@ -171,6 +175,7 @@ impl Planner<'_> {
 
         let (keys, pair) = result_layout(left, right, &on, join.kind, is_left_key, &mut scope)?;
 
+        // A placement says how a relation's keys map to partitions. A foreign-key join keeps that of its left table.
         let both = [(left, new_keys[0]), (right, new_keys[1])];
         let placement =
             if is_foreign { left.placement.clone() } else { Some(placement::common(both[0], both[1])) };
@@ -195,6 +200,8 @@ impl Planner<'_> {
         let sides = self.keyed_sides([left_input, right_input], new_keys, route)?;
         output.partitioning = sides[0].output.partitioning;
 
+        // An inner join applies the residual condition as a filter afterwards. An outer join needs it while matching,
+        // because a row whose pairs all fail it counts as unmatched.
         let (filter, residual) =
             if join.kind == JoinKind::Inner { (residual, None) } else { (None, residual) };
         let has_store = is_foreign
@@ -265,8 +272,10 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Compiles what a pair must satisfy besides equal keys: the rest of ON in `residual`, and the conditions that the join implies.
-    /// `of_left` are the left side's join expressions.
+    /// Compiles what a pair must satisfy besides equal keys: the rest of ON in `residual`, and the conditions that the
+    /// join implies. Returns `None` if there is nothing to check.
+    ///
+    /// `of_left` are the left side's join expressions, and `is_left_key` says that they are that side's key.
     fn residual_condition(
         &mut self,
         (left, right): (&Output, &Output),
@@ -291,7 +300,8 @@ impl Planner<'_> {
             }
         }
 
-        // After an earlier join of streams the window is widened, so WITHIN itself is checked on each pair.
+        // After an earlier join of streams, a row's time can exceed the ROWTIME of its sources (`time_spread`). The
+        // window is then widened, so WITHIN itself is checked on each pair.
         if let Some(within) = join.within.filter(|_| left.time_spread > 0) {
             let on = scope.condition(&join.on, "JOIN ON", self.catalog)?.0;
             residual.push(join_time::condition(scope, left.scope.0.len(), &on, within)?);
@@ -314,6 +324,8 @@ impl Planner<'_> {
         join: &statement::Join,
         method: &mut Method,
     ) -> Timing {
+        // An eager outer join emits an unmatched row at once, instead of holding it until its window closes. `delay`
+        // is how long earlier outer joins hold a side's rows back.
         let is_eager = self.properties.is(EAGER_OUTER_JOIN, false)
             && join.within.is_some_and(|within| within.grace.is_none())
             && left.delay.max(right.delay) == 0;
@@ -480,6 +492,8 @@ fn check_window_equalities(
         Some(Windowing::Time { size, .. }) => Some(size),
         _ => None,
     };
+
+    // A side without a placement is the result of a subquery.
     if size(left) != size(right) && (left.placement.is_none() || right.placement.is_none()) {
         return Err(Error::statement(
             "Incompatible windowed subqueries: their windows must have the same size.",
@@ -499,6 +513,7 @@ fn check_window_equalities(
             .all(|side| condition.slots().into_iter().filter(is_bound).any(|slot| is_left(slot) == *side))
     };
 
+    // Windows of a fixed size are identified by their start. Sessions need both bounds.
     let bounds = if size(left).is_some() { &["WINDOWSTART"][..] } else { &["WINDOWSTART", "WINDOWEND"] };
     if !residual.iter().any(compares_bounds) {
         return Ok(right.is_table().then_some(EQUAL_WINDOWS));
@@ -519,7 +534,7 @@ fn check_window_equalities(
 }
 
 /// Chooses how matches are found, or refuses the join. `foreign_key` is given if a left table is joined by something
-/// other than its key.
+/// other than its key. `is_chained` says that the left input is the result of an earlier join.
 fn method(
     left: &Output,
     right: &Output,
@@ -559,7 +574,11 @@ fn method(
     Err(Error::statement(refusal))
 }
 
-/// Determines which columns hold the result's key. If none does, `scope` gets a synthetic one.
+/// Determines which columns hold the result's key. If none does, `scope` gets a synthetic one. `is_left_key` says that
+/// the left expressions of `on` are the left side's key.
+///
+/// A key's `candidates` are the columns that equal it and can give it their name, and `equal` holds other expressions
+/// that equal it. `optional` lists those that are null where an outer join has found no match.
 fn result_keys(
     left: &Output,
     is_left_key: bool,
@@ -593,6 +612,8 @@ fn result_keys(
         if kind == JoinKind::Full || key.candidates.is_empty() {
             // Either side may be null, so neither side's column is the key.
             key = KeyColumn::new(Expression::Slot(scope.0.len()), on.kind.clone());
+
+            // The null in `optional` says that the key itself can be missing.
             key.optional.extend((kind != JoinKind::Inner).then_some(Expression::Null));
             let name = synthetic_name(scope);
             scope.0.push(Slot { source: None, name, kind: on.kind.clone(), part: Part::Synthetic });
@@ -606,6 +627,7 @@ fn result_keys(
 type Matches = Arc<dyn Fn(&Row, &Row) -> bool + Send + Sync>;
 
 impl Join {
+    /// Adds both sides and the join to the topology.
     pub(super) fn build(self, builder: &Builder) -> Result<Flow> {
         let Self {
             sides: [left, right],
@@ -618,6 +640,8 @@ impl Join {
             checks_foreign_key,
         } = self;
         let (left, right) = (builder.flow(left)?, builder.flow(right)?);
+
+        // Only a plan of version 1 has routes, which move a side to the partitions of the other.
         let routed = |flow, route: Option<Route>| match route {
             Some(route) => route.build(flow),
             None => flow,
@@ -630,6 +654,7 @@ impl Join {
             _ => left,
         };
 
+        // Only an outer join has a residual condition. `keeping_left` treats a right row that fails it as no match.
         let residual =
             residual.map(|condition| Residual::new(condition, &builder.guard, [pair.left, pair.right]));
         let matches = residual.clone().map(|residual| {
@@ -681,6 +706,8 @@ impl Join {
             _ => unreachable!("the planner has checked the sides"),
         };
 
+        // This last step handles an overflow in the residual condition: it stops a query whose result is a table, and
+        // skips the pair otherwise.
         Ok(match residual {
             Some(residual) => residual.checked(joined),
             None => joined,
@@ -688,6 +715,8 @@ impl Join {
     }
 }
 
+/// Joins the left stream `a` with the right stream `b`, within a span of time. `matches` is the condition that a pair
+/// of an outer join must satisfy besides equal keys.
 fn streams(
     a: &KStream<Key, Row>,
     b: &KStream<Key, Row>,
@@ -697,6 +726,8 @@ fn streams(
     matches: Option<Matches>,
 ) -> KStream<Key, Row> {
     let Within { before, after, grace } = within;
+
+    // Without a grace period, an outer join is eager: it emits an unmatched record at once.
     let windows = |before: i64, after: i64| {
         let windows = JoinWindows::of_time_difference(ms(before)).before(ms(before)).after(ms(after));
         match grace {
@@ -706,6 +737,8 @@ fn streams(
     };
     let (forward, reversed) = (windows(before, after), windows(after, before));
 
+    // A right join is a left join with the sides and the window reversed. The flag of `outer_join_where` is true for a
+    // full join, and false for a left join.
     match (kind, matches) {
         (JoinKind::Inner, _) => a.join(b, forward, move |l, r| pair.row(Some(l), Some(r))),
         (JoinKind::Left, None) => a.left_join(b, forward, move |l, r| pair.row(Some(l), r)),

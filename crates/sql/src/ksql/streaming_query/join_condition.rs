@@ -38,8 +38,8 @@ pub(super) fn check_sides(on: &Expression) -> Result<()> {
     Ok(())
 }
 
-/// Splits `on`. The join's key is the equalities with the right side's key columns if that side is a table, and
-/// otherwise the first equality.
+/// Splits `on`. The join's key is the equalities with the right side's key columns if that side is a table and `on`
+/// has one for each, and otherwise the first equality. `both` is the scope of the joined row.
 pub(super) fn split(
     (left, right): (&Output, &Output),
     both: &Scope,
@@ -85,7 +85,7 @@ fn no_equality(on: &Expression) -> Error {
 }
 
 /// Reads `on` as an equality between an expression over the left side and an expression of the same type over the
-/// right side.
+/// right side. `both` is the scope of the joined row. Each returned expression refers to the slots of its own side.
 fn equality(
     (left, right): (&Output, &Output),
     both: &Scope,

@@ -139,7 +139,7 @@ impl Scope {
     }
 
     /// Resolves an expression within lambdas. `bound` are the parameters of those lambdas, which hide columns of the
-    /// same name.
+    /// same name. `clause` names the clause for error messages.
     fn resolve_inside(
         &self,
         expression: &Expression,
@@ -167,6 +167,8 @@ impl Scope {
                     let value = self.resolve_inside(value, clause, catalog, bound)?;
                     Some(Expression::Cast(Box::new(value), catalog.resolve(kind)?))
                 }
+
+                // `None` keeps this part, and lets `rewrite` continue with its operands.
                 _ => None,
             })
         })

@@ -61,6 +61,9 @@ impl Planner<'_> {
     pub(super) fn keyed_for_grouping(&self, mut stream: Relation, groups: &[Expression]) -> Result<Relation> {
         let output = &stream.output;
         let is_key = output.has_keys(groups) && output.windowing.is_none();
+
+        // An older plan groups by the existing key where the records are. Its source then reports keys that are in an
+        // unexpected partition, and records with a null value, which the aggregate drops.
         if is_key && !self.catalog.plan_version().repartitions_store_inputs() {
             output.placement.iter().for_each(super::placement::Placement::group_in_place);
             stream.count_null_values();

@@ -94,6 +94,8 @@ impl Placement {
         let is_table = source.kind == Kind::Table;
 
         Arc::new(move |key, partition| {
+            // The flags are read for each record, because the join or aggregate that sets them is planned after this
+            // check is made.
             let (is_joined, is_grouped) =
                 (placement.is_relied_on.get().is_some(), placement.is_grouped.load(Ordering::Relaxed));
             let Some(key) = key else {

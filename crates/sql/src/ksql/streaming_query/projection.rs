@@ -111,8 +111,8 @@ pub(super) fn check_not_reserved(name: &str, at: usize) -> Result<()> {
     Err(Error::statement(message).at(at))
 }
 
-/// Returns the items of a SELECT, with stars expanded. `new_keys` are the keys of PARTITION BY. `free_names` allows
-/// columns with reserved names such as ROWTIME.
+/// Returns the items of a SELECT, with stars expanded. `new_keys` are the keys of PARTITION BY. `is_client` says that
+/// the results go to a client rather than a topic. `free_names` allows columns with reserved names such as ROWTIME.
 pub(crate) fn items(
     scope: &Scope,
     new_keys: Option<&[KeyColumn]>,
@@ -169,6 +169,8 @@ pub(crate) fn items(
                 items.push(Item { name, value: resolved, at: at.0 });
             }
         }
+
+        // This fails if the result has too many columns. Their types are not known yet.
         items[first..].iter().try_for_each(|item| width.add(&item.name, None))?;
     }
     Ok(items)
@@ -192,7 +194,8 @@ pub(super) fn column_name(scope: &Scope, place: usize) -> String {
     }
 }
 
-/// Expands `*`.
+/// Expands `*`, or `source.*`, into the name and the value of each column. `new_keys` are the keys of PARTITION BY.
+/// Window bounds are included for a join, and for a query whose results go to a client (`is_client`).
 fn star(
     scope: &Scope,
     new_keys: Option<&[KeyColumn]>,
@@ -229,7 +232,8 @@ fn star(
         return all;
     }
 
-    // Otherwise a synthetic key comes first, and then each source's keys, window bounds and values.
+    // Otherwise a synthetic key, which a join adds if no column holds its key, comes first. Each source's keys, window
+    // bounds and values follow.
     let mut take = |takes: &dyn Fn(&Slot) -> bool| {
         for (place, slot) in slots.iter().enumerate().filter(|(_, slot)| wanted(slot) && takes(slot)) {
             all.push((name(slot), Expression::Slot(place)));
@@ -255,7 +259,8 @@ fn compile_item(item: &Item, kinds: &[SqlType], scope: &Scope) -> Result<Compile
     })
 }
 
-/// Decides which items are keys. `kinds` are the types of the rows that the items are computed from.
+/// Decides which items are keys, and compiles the value columns. `kinds` are the types of the rows that the items are
+/// computed from. `is_client` says that the results go to a client; otherwise the query is persistent.
 pub(super) fn assemble(
     items: Vec<Item>,
     keys: &[KeyColumn],
@@ -297,7 +302,8 @@ pub(super) fn assemble(
         }
     }
 
-    // The other items are the value columns. A client receives the key columns among the values.
+    // The other items are the value columns. A client receives the key columns among the values. A mark says which
+    // part of the key a value comes from, since the key is still known for a tombstone.
     let (mut values, mut marks, mut width) = (Vec::new(), Vec::new(), RowWidth::default());
     for (item, of_key) in items.into_iter().zip(of_key) {
         if of_key.is_some() && !is_client {
@@ -456,7 +462,8 @@ pub(super) fn finished(flow: Flow, projection: &Projection, guard: &Guard) -> KS
 pub(super) fn as_records(input: Relation, projection: Projection, name: &str) -> Relation {
     let relation = &input.output;
 
-    // The result is described as a source without a topic, so that it gets the same columns as any other source.
+    // The result is described as a source without a topic, so that it gets the same columns as any other source. Its
+    // id is -1, because no statement has created it.
     let source = Source {
         id: -1,
         name: name.to_owned(),
@@ -482,6 +489,8 @@ pub(super) fn as_records(input: Relation, projection: Projection, name: &str) ->
     };
 
     let (columns, scope, keys) = Columns::of(&source, name);
+
+    // A key that an outer join can leave null stays marked as optional outside the subquery.
     let is_optional = |key: &KeyColumn| !key.optional.is_empty();
     let keys = keys.into_iter().zip(&relation.keys).map(|(mut key, before)| {
         key.optional.extend(is_optional(before).then_some(Expression::Null));

@@ -99,6 +99,8 @@ impl Processor<Key, Row, Key, Row> for RankedRows {
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
         let (Some(key), Some(change)) = (record.key, record.value) else { return Ok(()) };
+
+        // A change is the old row's position or null, followed by the new row's position or null, and the new row.
         let (old, new) = change.0.split_first().ok_or("an empty change")?;
 
         // The leading byte is there because the key of a changelog must not be empty.
@@ -108,6 +110,8 @@ impl Processor<Key, Row, Key, Row> for RankedRows {
 
         let ranking = &*self.ranking;
         let mut store = context.key_value_store(&self.store)?;
+
+        // For a stream's first row alone, only its position is stored. Places count from 0.
         if ranking.input == Changes::Append && ranking.top == 1 {
             if self.replace_first(&partition, new, &mut store)? {
                 ranking.forward(record, 0, Some(new), context)?;
@@ -115,6 +119,7 @@ impl Processor<Key, Row, Key, Row> for RankedRows {
             return Ok(());
         }
 
+        // A table's change always updates the store. A stream's row is stored only if it ranks among the first.
         let before = store.entries_with_prefix(&partition, ranking.top)?;
         if ranking.input == Changes::Update {
             update(&partition, old, new, &mut store)?;

@@ -104,7 +104,8 @@ pub(super) fn keeps_all_first_rows(query: &Query) -> bool {
 }
 
 impl Planner<'_> {
-    /// Adds the operator for the ROW_NUMBER of a SELECT, if it has one, and replaces the call by its column.
+    /// Adds the operator for the ROW_NUMBER of a SELECT, if it has one, and replaces the call by its column. `top` is
+    /// the greatest row number that the outer query keeps.
     pub(super) fn ranked(
         &mut self,
         input: Relation,
@@ -145,6 +146,8 @@ impl Planner<'_> {
         let order_by = over.order_by.iter().map(|key| Ok((compiled(&key.value)?.1, key.order)));
         let order_by = order_by.collect::<Result<Vec<_>>>()?;
 
+        // A stream that is already keyed and partitioned by the expressions of PARTITION BY is ranked in place,
+        // without a repartition.
         let source = &input.output;
         let is_in_place = self.catalog.plan_version().ranks_in_place()
             && !source.is_table()
@@ -223,6 +226,7 @@ impl Planner<'_> {
 }
 
 impl Ranking {
+    /// Adds the ranking to the topology. The result is a table if ROW_NUMBER has ORDER BY, and a stream otherwise.
     pub(super) fn build(self: Arc<Self>, input: &Flow, builder: &Builder) -> Flow {
         let [positions, first, rest, rows] =
             ["Positions", "First", "Rest", "Rows"].map(|part| format!("{}-{part}", self.name));
@@ -232,6 +236,9 @@ impl Ranking {
             Flow::Table(table) => (table.to_stream(), [&[&positions], &[&first, &rest]]),
             Flow::Windows(_) => unreachable!("a SELECT with aggregates has no ranking"),
         };
+
+        // Newer plan versions keep one store entry for each row, in place of the stores of the first rows and the
+        // rest.
         let stores_rows = self.guard.plan_version.stores_ranked_rows();
         let after = if stores_rows { &[&*rows][..] } else { after };
         for store in before.iter().chain(after) {
@@ -343,6 +350,8 @@ impl Processor<Key, Row, Key, Row> for Locate {
         record: Record<'_, Key, Row>,
         context: &mut ProcessorContext<'_, Key, Row>,
     ) -> Result<(), BoxError> {
+        // `new` is the row with its partition and position. It is `None` for a table's tombstone, and for a row that
+        // `locate` reports and leaves out.
         let new = match record.value {
             Some(row) => self.ranking.locate(record.key, row)?.zip(Some(row)),
             None if self.ranking.input == Changes::Append => return Err(NULL_VALUE.into()),
@@ -373,6 +382,8 @@ impl Processor<Key, Row, Key, Row> for Locate {
 
         let Some(((partition, position), row)) = new else { return Ok(()) };
         let mut change = Row([replaced, position].into_iter().chain(row.0.iter().cloned()).collect());
+
+        // Columns that the query does not read are not stored. The row starts after the two positions.
         for slot in &self.ranking.unused {
             change.0[2 + slot] = Value::Null;
         }
@@ -400,7 +411,8 @@ fn position(entry: &Value) -> &[u8] {
 }
 
 impl Rank {
-    /// Applies a change to the first entries of a partition.
+    /// Applies a change to `first`, which holds the first entries of a partition in order. An entry is a struct of a
+    /// position and its row.
     fn apply(
         &self,
         partition: &Key,
@@ -420,6 +432,7 @@ impl Rank {
             return Ok(());
         }
 
+        // For a table, the entries after the first ones are kept in the store `rest`.
         let mut prefix = Vec::new();
         partition.columns.iter().for_each(|value| sort_key::put(&mut prefix, value));
         let key = |position: &[u8]| Bytes::from([&prefix[..], position].concat());

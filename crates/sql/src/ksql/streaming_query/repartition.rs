@@ -132,7 +132,7 @@ pub(super) fn rekeyed(
     Ok(rekeyed)
 }
 
-/// Plans PARTITION BY.
+/// Plans PARTITION BY, which gives a stream `keys` as its new key. `PARTITION BY NULL` removes the key.
 pub(super) fn partitioned(
     relation: Relation,
     keys: &[Expression],
@@ -161,7 +161,8 @@ pub(super) fn partitioned(
     let keys = keys.map(|key| relation.output.scope.resolve(key, "PARTITION BY", catalog));
     let keys = keys.collect::<Result<Vec<_>>>()?;
 
-    // Nothing needs to move if the expressions are the key already.
+    // Nothing needs to move if the expressions are the key already, unless an outer join can make one of them null
+    // where the key is not.
     let mut columns = relation.output.keys.iter().zip(&keys);
     let may_be_null = guard.plan_version.tracks_optional_keys()
         && columns.any(|(column, key)| column.optional.contains(key));

@@ -92,7 +92,7 @@ impl Planner<'_> {
     ) -> Result<Option<Source>> {
         match target {
             Target::Client(deliver) => {
-                // Only a table has deletions.
+                // Only a table has deletions, so the records of a stream that have a null value are dropped.
                 let is_table = relation.output.is_table();
                 let marks: Arc<[_]> = projection.marks().into();
                 let stream = results(builder, relation, projection)?;
@@ -158,7 +158,8 @@ impl Planner<'_> {
         let (with, schema) = (With::read(&create.settings)?, projection.schema());
 
         // Without a key format in the statement, the key inherits that of the input. It has none without key columns,
-        // and falls back to JSON if KAFKA cannot hold it.
+        // and falls back to JSON if KAFKA cannot hold it. In this function, a `true` argument selects the record's
+        // key, and `false` its value.
         let key = with.encoding(true, || match relation.key.format {
             Format::None => Ok(Encoding::new(default_format(self.properties, true)?)),
             _ => Ok(relation.key.inherited()),
@@ -193,6 +194,9 @@ impl Planner<'_> {
 
         let prefix = self.properties.get("ksql.output.topic.name.prefix").unwrap_or_default();
         let topic = with.text("KAFKA_TOPIC").unwrap_or_else(|| format!("{prefix}{}", create.name));
+
+        // A table keeps writing to the number of partitions that it began with, so that a key's new row stays in the
+        // partition of its old row.
         let pinned_partitions =
             (self.catalog.sources.get(&create.name).and_then(|replaced| replaced.pinned_partitions))
                 .or(self.catalog.partitions.get(&topic).copied())
@@ -285,7 +289,9 @@ fn rounding_notes(result: &Schema, sink: &Schema) -> Vec<String> {
     notes
 }
 
-/// Returns the casts from a query's columns to those of the stream that it inserts into.
+/// Returns the casts from a query's value columns to those of the stream that it inserts into, with `None` where the
+/// types are equal. Fails unless the keys are equal, the values have the same names, and each cast is between numbers
+/// in an allowed direction.
 fn adapted(result: &Schema, sink: &Schema) -> Result<Vec<Option<Cast>>> {
     let refused = || {
         Error::statement(format!(

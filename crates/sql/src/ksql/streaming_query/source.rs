@@ -212,7 +212,7 @@ impl<'a> Place<'a> {
 }
 
 impl Columns {
-    /// Returns a source's columns and their slots.
+    /// Returns what completes a source's rows, the slots of those rows under the name `alias`, and the key columns.
     pub(crate) fn of(source: &Source, alias: &str) -> (Self, Scope, Vec<KeyColumn>) {
         let others = source.schema.0.iter().filter(|column| column.role != Role::Key);
         let slot = |name: &str, kind: &crate::data::types::SqlType, part: Part| Slot {
@@ -223,6 +223,8 @@ impl Columns {
         };
         let mut scope: Vec<Slot> =
             others.clone().map(|column| slot(&column.name, &column.kind, Part::Value)).collect();
+
+        // The last two pseudocolumns are the window bounds.
         let pseudo = if source.windowing.is_some() { &PSEUDO[..] } else { &PSEUDO[..3] };
         scope.extend(pseudo.iter().map(|(name, kind)| slot(name, kind, Part::Pseudo)));
         let first_key = scope.len();
@@ -314,9 +316,14 @@ impl Processor<Key, Row, Key, Row> for AddColumns {
         }
 
         let Some(row) = record.value else { return context.forward(record) };
+
+        // The serde returns a marker row for the change event of a deletion, which becomes a tombstone here.
         if self.columns.delete_marker.is_some_and(|marker| marker.matches(&row.0)) {
             return context.forward(Record { value: None, ..record });
         }
+
+        // Only the result of a subquery has no `check`. Its projection marks the rows that have exceeded their budget
+        // as skipped.
         if self.check.is_none() && super::projection::is_skipped(row) {
             return Ok(());
         }
@@ -372,7 +379,8 @@ pub(super) struct Scan {
 }
 
 impl Planner<'_> {
-    /// Returns the records of an aliased source.
+    /// Returns the records of an aliased source. `window_size` overrides the source's own, so that windows of
+    /// different sizes with the same start match in a join.
     pub(super) fn scan(
         &mut self,
         source: &Arc<Source>,
@@ -416,10 +424,12 @@ impl Planner<'_> {
 }
 
 impl Scan {
+    /// Adds the source's topic to the topology, and returns its records as complete rows.
     pub(super) fn build(self, builder: &Builder) -> Result<KStream<Key, Row>> {
         let Self { source, columns, used_columns, window_size, check } = self;
         let values: SerdeRef<Row> = Arc::new(RowSerde(source.codec(false)?, used_columns));
-        // A timestamp extractor gets its own copy of each record.
+        // The throttle counts what is read toward the user's quota. A timestamp extractor gets its own copy of each
+        // record, which is then deserialized twice but must count once.
         let passes = 1 + usize::from(source.timestamp.is_some());
         let keys = builder.throttle.reading(key_serde(&source, window_size)?, passes);
         let mut consumed = Consumed::with(keys, builder.throttle.reading(values, passes))
@@ -433,6 +443,9 @@ impl Scan {
                 column.column, source.name
             );
             let warned = std::sync::Once::new();
+
+            // The warning is given once, with a count of 0 because no record is skipped. A tombstone has no columns,
+            // so it keeps the record's timestamp.
             consumed = consumed.timestamps_by(move |record: &Untimed<'_, Key, Row>| match record.value {
                 Some(_) => {
                     let timestamp = time.find(record.key, record.value);

@@ -58,6 +58,8 @@ impl Builder {
                 Flow::Table(self.stream(input)?.materialized(Materialized::named(store)).to_table())
             }
             Node::Filter(input, condition) => {
+                // HAVING also sees the state of a group before its first record, as a row that is longer than `width`.
+                // Errors in such a row are discarded.
                 let is_having = matches!(*input.node, Node::Aggregate(..));
                 let width = if is_having { input.output.scope.0.len() } else { usize::MAX };
                 self.flow(input)?.filtered(self.guard.condition(condition, width))

@@ -31,7 +31,9 @@ impl Record {
         Some(Self { schema, layouts })
     }
 
-    /// Fills `row` from `data`, which is the part of `record` after the schema's id.
+    /// Fills `row` from `data`, which is the part of `record` after the schema's id. `mapping` gives each field of the
+    /// writer's schema its target: no column, a column of the same type, or one that needs a conversion. Returns
+    /// `None` if the record cannot be read this way.
     pub(super) fn scan(
         &self,
         mapping: &Mapping,
@@ -65,7 +67,8 @@ impl Record {
     }
 }
 
-/// Reads a value into a cell. Returns `None` for a type that has no cell of its own.
+/// Reads a value into a cell. Returns `None` for a type that has no cell of its own, and for a value that is invalid
+/// or does not fit a cell. A decimal becomes its unscaled integer.
 fn scalar(reader: &mut Reader<'_>, schema: &Schema, row: &mut ScannedRow) -> Option<Cell> {
     Some(match schema {
         Schema::Null => Cell::NULL,

@@ -79,6 +79,9 @@ impl Message {
         Self { fields: descriptor.fields().map(Field::new).collect(), descriptor }
     }
 
+    /// Fills `row` from the message in `data`. `mapping` gives each field of the writer's schema its target: no
+    /// column, a column of the same type, or one that needs a conversion. Returns `None` if the message cannot be read
+    /// this way, for example because it has an unknown field.
     pub(super) fn scan(&self, mapping: &Mapping, mut data: &[u8], row: &mut ScannedRow) -> Option<()> {
         // The needed fields that are not plain scalars form a smaller message, which the codec reads.
         let (mut others, mut places) = (Vec::new(), Vec::new());
@@ -87,6 +90,9 @@ impl Message {
             let (number, wire_type) = decode_key(&mut data).ok()?;
             let place = self.fields.binary_search_by_key(&number, |field| field.layout.number).ok()?;
             let (field, target) = (&self.fields[place], mapping.targets[place]);
+
+            // A field with alternatives is part of a oneof. It cannot be skipped even if it is unused, because it
+            // clears the other fields of that oneof.
             if matches!(target, Target::Nothing) && !field.has_alternatives {
                 field.layout.skip(wire_type, &mut data).ok()?;
                 continue;

@@ -60,6 +60,8 @@ pub(super) struct Reader {
 }
 
 impl Reader {
+    /// Fetches the committed offsets of the watched queries and views, and the offset range of each input partition
+    /// that has a leader. A group that does not exist has no committed offsets.
     pub(super) async fn fetch(&mut self, server: &Server, watched: &[Watched]) -> Result<Offsets> {
         let mut offsets = Offsets::default();
         if watched.is_empty() {

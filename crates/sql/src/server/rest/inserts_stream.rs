@@ -49,6 +49,8 @@ impl Lines {
         loop {
             if let Some(end) = self.rest[self.searched..].iter().position(|byte| *byte == b'\n') {
                 let line = self.rest.split_to(std::mem::take(&mut self.searched) + end + 1);
+
+                // `upload` accounts for the memory of the unfinished line, so it starts again with each line.
                 self.upload = Upload::default();
                 if line.iter().all(u8::is_ascii_whitespace) {
                     continue;
@@ -72,6 +74,8 @@ impl Lines {
             self.searched = self.rest.len();
             match self.upload.next(&mut self.body, self.rest.len()).await {
                 Ok(Some(data)) => self.rest.extend_from_slice(&data),
+
+                // A body that breaks off ends like a complete one.
                 Ok(None) | Err(BodyError::Incomplete) => self.is_over = true,
                 Err(error) => {
                     *self = Self { is_over: true, ..Self::default() };
@@ -84,6 +88,8 @@ impl Lines {
     }
 }
 
+/// Checks the target that the first line names, and returns a streamed response. Two tasks then send the rows and
+/// write their acknowledgments: as one JSON array if the client accepts that, and otherwise one per line.
 pub(super) async fn insert(
     State(server): State<Server>,
     session: Session,
@@ -116,6 +122,8 @@ pub(super) async fn insert(
     let tenant = server.0.tenants.of_session(&session).await;
     let change = format!("INSERT INTO {:?} VALUES; topics {:?}", source.name, source.topic);
     session.caller.record_change(&change, axum::http::StatusCode::OK);
+
+    // `true` says that SQL writes the topic, so the registered schema must have all columns.
     super::super::schema_registry::register(&server.0.registry, &source, true).await.map_err(refused)?;
 
     let is_array = super::queries::accepted(&headers).contains(JSON);

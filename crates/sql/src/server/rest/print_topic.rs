@@ -104,6 +104,8 @@ fn line(record: &ConsumerRecord, schemas: &Decoder, source: Option<&Source>) -> 
     format!("rowtime: {time}Z, key: {key}, value: {value}, partition: {}\n", record.partition.0)
 }
 
+/// Runs PRINT, and streams one line for every `interval`-th record. The response ends at the LIMIT, when the client
+/// leaves, or when a poll fails.
 pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, session: &Session) -> Answer {
     let caller = &session.caller;
     let Statement::Print { topic, from_beginning, interval, limit } = statement else {
@@ -112,6 +114,7 @@ pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, ses
 
     let refused = |error: Error| Failure::statement(&error, sql, Vec::new());
     if topics::describe(&server.0.admin, topic).await.map_err(refused)?.is_none() {
+        // Suggest a similar name among the topics that the caller sees, without internal topics (`false`).
         let all = server.0.admin.list_topics(false).await.unwrap_or_default();
         let near = crate::error::did_you_mean(
             topic,
@@ -129,6 +132,8 @@ pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, ses
         consumer.limit_decompression(server.0.properties.row_budget().bytes());
         let partitions = consumer.partitions_of(topic).await?;
         consumer.assign(partitions)?;
+
+        // An empty list stands for all assigned partitions.
         if *from_beginning {
             consumer.seek_to_beginning(&[])?
         } else {

@@ -79,8 +79,11 @@ async fn send(sender: &mpsc::Sender<Bytes>, chunk: String) {
     bounded_queue::send(sender, chunk.into(), size).await;
 }
 
-/// Writes the results until they end or the client disconnects. Skipped records are logged, and reported in
-/// the response only if `warns` is set, because ksqlDB's clients cannot parse such lines.
+/// Writes the results until they end or the client disconnects. Skipped records are logged, and reported in the
+/// response only if `warns` is set, because ksqlDB's clients cannot parse such lines.
+///
+/// `line` formats a row, given as its JSON text and whether it is a deletion, or else an error or a warning. `end`
+/// formats the end of the response, with a final message unless the query has failed or is a lookup.
 async fn write(
     mut results: Results,
     sender: mpsc::Sender<Bytes>,
@@ -185,6 +188,10 @@ pub(super) const DELIMITED: &str = "application/vnd.ksqlapi.delimited.v1";
 /// The media type that ksqlDB's newer clients request.
 const OBJECTS: &str = "application/vnd.ksql.v1+json";
 
+/// Handles `/query-stream`: runs one query or PRINT, and streams the result in the format that the client accepts.
+///
+/// With the dialect `any`, a query runs as standard SQL if ksqlDB's dialect cannot parse or plan it. The last argument
+/// of `in_standard_sql` builds the failure to report if standard SQL refuses the query too.
 pub(super) async fn query_stream(
     State(server): State<Server>,
     session: Session,

@@ -107,6 +107,7 @@ pub(super) async fn terminate(State(server): State<Server>, mut session: Session
         let before = left.len();
         let mut refused = None;
         for source in std::mem::take(&mut left) {
+            // A topic is kept if it is read-only, or if another source still uses it.
             let deletes = patterns.iter().any(|pattern| pattern.is_match(&source.topic))
                 && !source.is_read_only
                 && !server.0.read_only.contains(&source.topic)

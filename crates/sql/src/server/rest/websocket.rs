@@ -22,6 +22,8 @@ pub(super) struct Parameters {
     request: String,
 }
 
+/// Upgrades the request to a WebSocket, and sends the results over it. The socket is closed when they end, when the
+/// query fails, or when the caller loses its authorization.
 pub(super) async fn query(
     State(server): State<Server>,
     session: Session,
@@ -45,6 +47,7 @@ pub(super) async fn query(
             () = revoked => Err(Failure::generic(403, "The caller is no longer authorized.")),
         };
 
+        // Errors in sending are ignored, because the client may have left.
         let frame = match outcome {
             Ok(()) => CloseFrame { code: close_code::NORMAL, reason: "done".into() },
             Err(failure) => {

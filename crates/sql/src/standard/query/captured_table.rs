@@ -69,12 +69,16 @@ impl standard_sql::Table for CapturedTable {
         (self.number, Changes::Updates { key: self.table.key() })
     }
 
+    /// Plans a scan of the columns with these indexes. There is always one reader, whatever number the last argument
+    /// allows.
     fn scan(
         &self,
         columns: &[usize],
         bounds: &Bounds<'_>,
         _: usize,
     ) -> standard_sql::Result<standard_sql::Scan> {
+        // `table` is the description that the statement knows, and `current` is the latest one. The scanned columns
+        // are checked against the latest.
         let columns = Vec::from_iter(columns.iter().map(|index| self.table.columns[*index].clone()));
         self.current.check_columns(&self.table, &columns).map_err(to_analytics)?;
         let scan = Scan { keys: self.keys(bounds), ..Scan::of_slots(self.source.clone(), &[]) };

@@ -68,6 +68,8 @@ pub(super) struct Expansion<'a> {
 }
 
 impl Expansion<'_> {
+    /// Returns the relation for each name that a statement reads, and adds the functions and catalog data that it uses
+    /// to `needs`. The future is boxed, because expanding a plain view calls this function again.
     pub(super) fn tables<'a>(
         &'a mut self,
         statement: &'a Statement,
@@ -166,10 +168,13 @@ impl Expansion<'_> {
         }
     }
 
+    /// Returns the relation for a captured table, which holds a database table's rows from the change events in a
+    /// topic.
     async fn captured(&mut self, table: &Captured, input: &Input) -> Result<Relation, Rejection> {
         self.session.caller.topic(Operation::Read, &table.topic)?;
 
-        // A plain view has stored the description from when it was created, so the current one is looked up.
+        // A plain view has stored the description from when it was created, so the current one is looked up. A depth
+        // of 0 means that the statement names the table directly.
         let current = if self.needs.depth == 0 {
             Arc::new(table.clone())
         } else {
@@ -179,6 +184,8 @@ impl Expansion<'_> {
 
         let source =
             Arc::new(current.as_source(self.server.read(|state| state.engine.catalog.schemas.clone())));
+
+        // No catalog has this source, so the table shards must be told that they may load it.
         self.server.0.tables.admit_captured(&source);
         let ranges = self.ranges(&source).await?;
         self.warn_of(&source, &ranges).await;
@@ -227,6 +234,8 @@ impl Expansion<'_> {
         Ok(Relation::View(Arc::new(PlainView { statement, tables, columns, time_zone })))
     }
 
+    /// Returns the relation for a materialized view, or for a table of standard SQL. If the statement will run, this
+    /// first makes sure that the scan includes the rows committed so far, and collects the warnings for the reader.
     async fn materialized(&mut self, view: &Arc<View>, input: &Input) -> Result<Relation, Rejection> {
         let source = Arc::new(view.as_source().expect("it has a topic"));
         self.session.caller.topic(Operation::Read, &source.topic)?;
@@ -237,6 +246,8 @@ impl Expansion<'_> {
         }
         if self.is_run && is_first_use && view.table().is_some() {
             self.server.check_has_topic(view)?;
+
+            // The topic has one partition. Reads wait for a replica that has reached its end.
             let end = self.ranges(&source).await?.into_values().next().unwrap_or_default().end;
             self.reading.cluster.require_offset(&source, end);
         } else if self.is_run && is_first_use {

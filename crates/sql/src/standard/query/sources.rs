@@ -87,7 +87,8 @@ impl Server {
         listings.into_values().collect()
     }
 
-    /// Finds what the caller sees under these names: a view, or else a captured table, a source or a topic.
+    /// Finds what the caller sees under these names: a view, or else a captured table, a source or a topic. Sources
+    /// and topics are in the schema `public`, and captured tables in other schemas.
     pub(super) async fn resolve_tables(
         &self,
         names: Vec<&Name>,
@@ -159,6 +160,7 @@ impl Server {
         Ok(is_candidate && crate::server::topics::describe(&self.0.admin, name).await?.is_some())
     }
 
+    /// Lists the views and the tables of standard SQL that the session sees, for the catalog.
     async fn view_listings(
         &self,
         needs: &Needs,
@@ -179,6 +181,8 @@ impl Server {
         let listing = |view: &Arc<View>| {
             let is_materialized = view.materialized().is_some();
             let key = view.table().and_then(|table| table.key.as_ref());
+
+            // A listing can express only a key that consists of the first columns, in order.
             let leading_key = key.filter(|key| key.iter().copied().eq(0..key.len()));
             let sees_input = !is_materialized
                 || session.owns_view(view)
@@ -261,6 +265,9 @@ impl Server {
                 continue;
             }
             let is_readable = may_read(&topic);
+
+            // Finding a topic's columns means sampling its records, so that is done only for a query that reads
+            // columns, and only for the table that it describes, if it names one.
             let columns = match needs.catalog {
                 _ if needs.described_table.as_ref().is_some_and(|name| **name != *topic) => Vec::new(),
                 CatalogUse::Columns if is_readable => self.sampled_columns(&topic, engine, session).await?,

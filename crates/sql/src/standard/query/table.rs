@@ -109,6 +109,8 @@ impl standard_sql::Table for SourceTable {
         })
     }
 
+    /// Plans a scan of the columns with these indexes. A stream's offsets are shared among at most `readers` readers,
+    /// and a table has one reader.
     fn scan(
         &self,
         columns: &[usize],
@@ -128,6 +130,7 @@ impl standard_sql::Table for SourceTable {
             None => format!("offsets={records}, timestamps={:?}", scan.timestamps),
         };
 
+        // A read that stops because no more rows are wanted is a success.
         let reader = |ranges: Ranges| -> Reader {
             let (reading, scan, slots) = (self.reading.clone(), scan.clone(), slots.clone());
             Arc::new(move |rows, send| match reading.read(&scan, &slots, ranges.clone(), rows, send) {
@@ -158,6 +161,8 @@ impl Reading {
         Ok(())
     }
 
+    /// Decodes the given `slots` of the scan's records into `rows`, and passes each full batch to `send`, which
+    /// returns false if it wants no more. The last rows stay in `rows` for the caller.
     fn read(
         &self,
         scan: &Scan,
@@ -166,6 +171,7 @@ impl Reading {
         rows: &mut BatchBuilder,
         send: &dyn Fn(Batch) -> bool,
     ) -> Outcome {
+        // An undecodable record fails the query, unless this property asks to count and skip it.
         let skipped = self.properties.is(SKIP_UNDECODABLE, false).then_some(&*self.problems);
         let mut decoder = ColumnDecoder::new(scan, slots, skipped)?;
         let mut is_empty = true;
@@ -184,6 +190,8 @@ impl Reading {
             _ => self.cluster.read_topic_since(scan, ranges, &mut visit)?,
         }
         self.problems.collect();
+
+        // The table of an aggregate without GROUP BY has an initial row until its query writes one.
         if is_empty {
             decoder.append_initial_row(rows);
         }

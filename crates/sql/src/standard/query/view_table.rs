@@ -120,6 +120,8 @@ pub(super) fn reader(
     })
 }
 
+/// Decodes the scan's records, and passes their rows in batches to `send`, which returns false if it wants no more.
+/// `sizes` only decides when a batch is full.
 fn read(
     reading: &Reading,
     scan: &Scan,

@@ -51,7 +51,10 @@ pub(super) struct Followers {
 }
 
 impl Followers {
-    /// `wake` is notified when a replica becomes ready or must be replaced.
+    /// Starts the three threads. `wake` is notified when a replica becomes ready or must be replaced.
+    ///
+    /// The threads tell the process supervisor whose work they run, with `suspension::enter`, so that it can blame a
+    /// topic's tables for a crash. The empty name stands for no work.
     pub(super) async fn start(
         client: &client::Secured,
         budget: Budget,
@@ -245,9 +248,13 @@ impl Follower {
         self.refresh_at = Instant::now();
     }
 
+    /// Stores the records of one poll in all tables that read their topics.
     fn apply(&mut self, records: &[ConsumerRecord]) {
         let chunks = || records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic);
         let size = |record: &ConsumerRecord| record_size(record.key.as_ref(), record.value.as_ref());
+
+        // If the process crashes while this thread holds many bytes of one topic, the supervisor may blame that
+        // topic's tables and suspend them. `suspension::enter` tells it which topic that is, or that there is none.
         let large = chunks().find(|records| records.iter().map(size).sum::<usize>() >= BLAMED_BYTES);
         let blamed = large.map(|records| records[0].topic.clone());
         if blamed != self.blamed {
@@ -339,6 +346,7 @@ impl Follower {
             if names.is_empty() { Vec::new() } else { self.admin.describe_topics(&names).await? };
         let topics: HashMap<_, _> = described.iter().flatten().map(|topic| (&*topic.name, topic)).collect();
 
+        // A halted table is no longer followed. `self.live` is `None` in the live thread, and set in the loader.
         for table in self.tables.values_mut() {
             let halt = table.failure.clone().or_else(|| self.halts.reason(&table.source));
             table.prepare_halt(halt.as_deref(), self.live.is_none());
@@ -355,6 +363,9 @@ impl Follower {
                 held.replica.set_problem(refreshed.clone().err().or(halt.clone()));
                 held.replica.set_halt(halt.clone());
             }
+
+            // A table without partitions is not read. After a failed refresh, only the live thread continues to read a
+            // table, and only if it has been reading it and the topic still exists.
             if halt.is_some() {
                 table.partitions.clear();
             } else if refreshed.is_err()
@@ -472,7 +483,8 @@ impl Table {
         }
     }
 
-    /// Stores records of one partition. Returns by how many bytes the memtables grew.
+    /// Stores records of one partition, of which there must be at least one. A record is skipped if it has no key, if
+    /// its shard is not held here, or if that replica has it already. Returns by how many bytes the memtables grew.
     fn apply(&mut self, records: &[ConsumerRecord]) -> isize {
         let (mut entries, mut scratch): ([Vec<Entry>; SHARDS], _) = Default::default();
         let partition = records[0].partition.0;
@@ -550,6 +562,7 @@ impl Table {
             partitions.iter().map(|partition| offsets[partition].0).collect::<Vec<_>>()
         };
 
+        // A replica without `ends` is new: it has yet to learn which offsets it must reach to count as loaded.
         let has_new = self.shards.values().any(|held| held.ends.is_none());
         let starts = if has_new || self.source.windowing.is_some() {
             in_order(consumer.beginning_offsets(&partitions).await?)
@@ -557,6 +570,8 @@ impl Table {
             Vec::new()
         };
         let ends = if has_new { in_order(consumer.end_offsets(&partitions).await?) } else { Vec::new() };
+
+        // One day is Kafka's default of `delete.retention.ms`.
         let mut tombstone_retention = 86_400_000;
         if has_new && self.shards.values().any(|held| held.replica.store.size() > 0) {
             let configured = topics::config(admin, &topic.name, "delete.retention.ms").await;
@@ -564,6 +579,8 @@ impl Table {
                 configured.ok().and_then(|ms| ms.parse().ok()).unwrap_or(tombstone_retention);
         }
 
+        // The history is a number that changes when a cluster mirror promotes or reverses a partition. The topic keeps
+        // its id then, but an offset may name another record.
         let topic_id = match partitions.first().map_or(0, |first| streams::history(consumer.cluster(), first))
         {
             0 => topic.id.to_string(),

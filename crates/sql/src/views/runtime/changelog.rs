@@ -182,6 +182,9 @@ impl<'a> Changelog<'a> {
         options.auto_offset_reset = AutoOffsetReset::None;
         options.max_poll_records = 4096;
         let consumer = task.call(options.build())?;
+
+        // The history is a number that changes when a cluster mirror promotes or reverses the partition, after which
+        // an offset may name another record. It is part of the identity that the store's file is opened with.
         task.call(consumer.partitions_of(&changelog.topic))?;
         let history = streams::history(consumer.cluster(), &TopicPartition::new(changelog.topic.clone(), 0));
 
@@ -320,6 +323,8 @@ impl<'a> Changelog<'a> {
             .collect();
         // The marker of this transaction takes one more offset, which must not count as lag.
         offsets.extend([status.as_offset(&self.task.application, self.changelog.end + 1)]);
+
+        // The task is no member of its group, so it commits without a member id and with generation -1.
         let group = GroupMetadata {
             group_id: self.task.application.clone(),
             member_id: String::new(),

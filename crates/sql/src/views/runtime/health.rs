@@ -43,6 +43,7 @@ impl Server {
         tables.find_map(|table| self.0.captured_tables.end_of_capture(table))
     }
 
+    /// Adds the figures and the findings of each materialized view to a round of the monitor.
     pub(crate) async fn check_views(&self, round: &mut Round<'_>) {
         let views = self.views();
         let has_captured_input = views
@@ -52,6 +53,7 @@ impl Server {
             tracing::debug!(error = error.message, "cannot read the descriptions of captured tables");
         }
 
+        // This is true if the server is still denied permission to store some table's schema.
         if self.retry_table_schemas().await {
             let cause = "it may not store the schema of a table, so sinks guess the types of its records";
             round.report(Finding::new(Subject::new(Kind::Service, "sql"), Code::ViewUntyped, cause));
@@ -61,6 +63,9 @@ impl Server {
             let watched = self.watch_view(view, &views);
             let committed = round.offsets.committed(&watched.group);
             let report = Report::of(&watched.group, committed).after_last_resume(view);
+
+            // A halt is the reason why the supervisor does not run the view, such as a denied owner or a deleted
+            // topic.
             let halt = self.0.views.halts.lock().get(&view.id).cloned();
             let mut status = report.status;
             if let Some(reason) = &halt {
@@ -122,7 +127,8 @@ impl Server {
     }
 }
 
-/// Updates a view's history, and reports the most serious of its problems, if it has any.
+/// Updates a view's history, and reports the most serious of its problems, if it has any. `is_halted` says that the
+/// supervisor does not run the view, as opposed to its task having stopped at an error.
 fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: bool, round: &mut Round<'_>) {
     let new = |code, cause: String| Finding::new(watched.part.subject.clone(), code, cause);
     let now_ms = round.now_ms;
@@ -137,7 +143,8 @@ fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: boo
     let stall = round.stall(watched, position);
     let gap = round.offsets.deleted_unread(watched);
 
-    // The gap of a stopped view is remembered, and counts as missed once the view runs again.
+    // The gap is the number of input offsets that were deleted before the view read them. The gap of a stopped view is
+    // remembered, and counts as missed once the view runs again.
     let history = round.history(watched);
     if matches!(status.trouble, Some(Trouble::Stopped(_))) {
         history.gap = if is_halted { 0 } else { gap };
@@ -146,6 +153,8 @@ fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: boo
     }
     let missed = history.missed;
 
+    // The status counts the latest records that have all failed. If that count has fallen or is 0, a record has
+    // succeeded.
     let rejected_before = std::mem::replace(&mut history.rejected, status.rejected_in_a_row);
     match status.rejected_in_a_row.checked_sub(rejected_before) {
         Some(more) if status.rejected_in_a_row > 0 => history.progress.reject(more, now_ms),
@@ -168,6 +177,8 @@ fn check(body: &Materialized, watched: &Watched, status: &Status, is_halted: boo
         // The missing input is the cause of whatever else is wrong, so nothing more is reported.
     } else if let Some(Trouble::Retrying(reason)) = &status.trouble {
         let finding = new(Code::ViewStalled, format!("it fails and is retried: {reason}"));
+
+        // Without a stall, the failure is reported only once it has lasted for `PATIENCE_MS`.
         match stall {
             Some((_, since_ms)) => round.report(finding.since(since_ms)),
             None => round.suspect(finding, PATIENCE_MS),

@@ -111,7 +111,7 @@ pub(super) fn has_other_id(cluster: &client::Cluster, topic: &str, id: &str) -> 
 }
 
 impl<'a> Inputs<'a> {
-    /// A new view has no positions, and starts at the earliest offsets.
+    /// Starts to read from the committed `positions`. A new view has no positions, and starts at the earliest offsets.
     pub(super) fn open(task: &'a Task, positions: Option<Positions>) -> Result<Self> {
         let mut options = task.client.consumer();
         options.isolation_level = IsolationLevel::ReadCommitted;
@@ -121,6 +121,7 @@ impl<'a> Inputs<'a> {
         let consumer = task.call(options.build())?;
         consumer.limit_decompression(task.batch_bytes_max);
 
+        // Missing input is accepted by a new view, and once after each RESUME.
         let accepts_gaps = positions.as_ref().is_none_or(|positions| positions.resumes < task.body.resumes);
         let mut positions = positions.unwrap_or_default();
         if accepts_gaps {
@@ -150,6 +151,8 @@ impl<'a> Inputs<'a> {
                 inputs.tombstone_retention.insert(table.topic.clone(), retention_ms);
             }
         }
+
+        // This notes that the view is current if it has nothing to read.
         inputs.check_goal();
         Ok(inputs)
     }
@@ -224,8 +227,9 @@ impl<'a> Inputs<'a> {
         self.fetched.extract_if(.., |_| is_readable.next() == Some(true)).collect()
     }
 
-    /// Compares the positions with the topics, and adds new partitions. Fails at a gap unless `accepts_gaps`, which
-    /// moves the positions into the logs instead.
+    /// Compares the positions with the topics, and adds new partitions. A gap means that a topic was created again, or
+    /// that unread records were deleted. Fails at a gap unless `accepts_gaps`, which moves the positions into the logs
+    /// instead.
     async fn check(&mut self, accepts_gaps: bool) -> Result<()> {
         self.checked_at = Instant::now();
         let time = now();
@@ -278,6 +282,9 @@ impl<'a> Inputs<'a> {
             }
         }
         self.active_at.retain(|_, at| self.checked_at.duration_since(*at) < IDLE_AFTER);
+
+        // Once the view reaches these end offsets, it is current as of `time`. An earlier goal stays until it is
+        // reached.
         self.goal.get_or_insert((time, all_ends));
         Ok(())
     }
@@ -316,7 +323,7 @@ impl<'a> Inputs<'a> {
         Ok(())
     }
 
-    /// Returns the next records. The positions are then after them.
+    /// Returns the next records, and waits up to `wait` for them. The positions are then after them.
     pub(super) fn poll(&mut self, wait: Duration) -> Result<Vec<ConsumerRecord>> {
         self.task.wait(async {
             if self.positions.topics.is_empty() {
@@ -332,6 +339,8 @@ impl<'a> Inputs<'a> {
                 match self.consumer.poll(wait).await {
                     Ok(fetched) if self.fetched.is_empty() => self.fetched = fetched,
                     Ok(fetched) => self.fetched.extend(fetched),
+
+                    // If the poll has failed because of a gap, the check gives the more precise error.
                     Err(error) => return self.check(false).await.and(Err(unreadable(error))),
                 }
                 records = self.take_fetched();
@@ -352,7 +361,8 @@ impl<'a> Inputs<'a> {
                 self.advance(partition_of(last), run, last.offset.0 + 1)?;
             }
 
-            // The last offsets may belong to transaction markers, which no poll returns.
+            // The last offsets may belong to transaction markers, which no poll returns. `cut` holds the offsets that
+            // the view does not read past until the next commit.
             for partition in self.consumer.assignment() {
                 let next = self.consumer.position(&partition).await.map_err(unreachable)?;
                 let next = self.cut.get(&partition).map_or(next, |end| next.min(*end));

@@ -77,6 +77,7 @@ pub(super) fn begin(
     changelog: &mut Changelog<'_>,
     progress: Option<Progress>,
 ) -> Result<Option<Progress>> {
+    // Each query that the view has had is identified by the number of replacements before it.
     let stored = Generation::read(changelog)?;
     if stored.replacements > task.body.replacements {
         return Err(Error::server("it has been replaced, which this server has yet to learn"));
@@ -86,6 +87,7 @@ pub(super) fn begin(
         return Ok(progress);
     }
 
+    // This deletes all entries of the state.
     drain(changelog, Vec::new(), &state::key(VIEW, u8::MAX, []), |_, _, _| Ok(()))?;
     Generation { replacements: task.body.replacements, is_replacing: true }.write(changelog)?;
 

@@ -159,6 +159,8 @@ impl Execution<'_> {
         Ok(())
     }
 
+    /// Authorizes a statement, and collects its changes of the catalog and its notices. Nothing is stored until
+    /// COMMIT.
     pub(super) async fn run(&mut self, statement: &Statement) -> Result<()> {
         match statement {
             Statement::CreateSchema { name, if_not_exists } => self.create_schema(name, *if_not_exists),
@@ -175,6 +177,9 @@ impl Execution<'_> {
                     if *noun == Noun::Table {
                         self.check_is_own_table(name).await?;
                     }
+
+                    // A revoked reader is another user's view whose owner may no longer read an input that the caller
+                    // may delete. The caller may drop it without the usual checks.
                     match self.views.named(name).cloned() {
                         Some(view) if self.is_revoked_reader(&view).await? => {
                             ids.insert(check_noun(*noun, &view)?.id);
@@ -332,9 +337,13 @@ impl Execution<'_> {
         Ok(())
     }
 
+    /// Runs CREATE [OR REPLACE] VIEW or MATERIALIZED VIEW. The five-character codes of errors are PostgreSQL's
+    /// SQLSTATEs.
     async fn create(&mut self, create: &Create) -> Result<()> {
         let name = &create.name;
         let exists = self.views.named(name).is_some();
+
+        // `skip` gives only a notice under IF NOT EXISTS, and fails otherwise.
         if exists && !create.or_replace {
             return self.skip(
                 create.if_not_exists,
@@ -358,6 +367,8 @@ impl Execution<'_> {
         self.notices.extend(planned.notes);
         let zone = &self.session.time_zone;
 
+        // Only a materialized view has a plan. Its inputs are what the plan scans, with plain views copied in. A plain
+        // view's inputs are what its query names.
         let (inputs, body) = match planned.plan {
             None => {
                 let (names, inputs) = planned.references.named.into_iter().unzip();
@@ -426,6 +437,8 @@ impl Execution<'_> {
             self.notices.extend(inferred_integers_notice(plan, index, &loaded));
             let ranges = topics::ranges(&self.server.0.admin, &source.topic).await?;
             let notice = self.server.notice_about_rows(&loaded, &ranges).await;
+
+            // A stream that has a notice about its rows gets no second one about compaction.
             let names_table = !source.is_table && notice.is_some();
             self.notices.extend(notice);
 
@@ -487,6 +500,9 @@ impl Execution<'_> {
 
     /// Refuses a replacement, or warns, if input records have been deleted since the view began. A view keeps what it
     /// has computed from deleted records, and its replacement cannot.
+    ///
+    /// `deleted_offsets` is the number of offsets that each input topic has lost until now. `accepts_loss` turns the
+    /// refusal into a notice.
     async fn check_lost_history(
         &mut self,
         replaced: &View,
@@ -547,7 +563,8 @@ impl Execution<'_> {
         Ok(topic)
     }
 
-    /// Returns the topic of a new table or materialized view, after checking that the caller may take it.
+    /// Returns the topic of a new table or materialized view, after checking that the caller may take it. `chosen` is
+    /// the topic that the statement names, if any.
     async fn choose_topic(&mut self, default: String, chosen: Option<&str>) -> Result<String> {
         // The default can be taken, because a renamed view keeps its topic.
         let mut candidates =
@@ -563,6 +580,7 @@ impl Execution<'_> {
         }
         self.check_may_create(&topic)?;
 
+        // An existing topic is no obstacle if it belongs to a dropped view, because it is about to be deleted.
         if let Some(found) = topics::describe(&self.server.0.admin, &topic).await?
             && !self.views.dropped.values().flatten().any(|id| *id == found.id.to_string())
         {

@@ -279,6 +279,8 @@ impl Server {
             let mut ranges = self.input_ranges(sources, &scan).await?;
             ranges.extend(view.input_views().filter_map(|input| outputs.get(&input).cloned()));
 
+            // A view that uses the clock must also have advanced to the time of this call. A clock of 0 asks for
+            // nothing.
             let clock =
                 if view.materialized().is_some_and(|body| body.plan.uses_clock()) { started_at } else { 0 };
             let status = self.wait_for_status(view.id, &ranges, clock, session).await?;
@@ -302,11 +304,14 @@ impl Server {
 
         let views = session.views(&self.views())?;
         let mut readable = Readable { output_end: 0, warnings: Vec::new() };
+
+        // The view itself comes last, after its inputs, so `output_end` ends up as its own.
         for view in views.upstream(views.get(id)?, |_| true).into_iter().filter(|view| view.table().is_none())
         {
             let name = &view.name;
             view.input_sources().try_for_each(|source| self.check_current(&self.load_source(source)))?;
 
+            // With no offsets and a clock of 0, this waits only until the view has a status.
             let status = tokio::time::timeout(
                 START_TIMEOUT,
                 self.wait_for_status(view.id, &Ranges::new(), 0, session),

@@ -71,12 +71,15 @@ struct Subscription {
 }
 
 impl Server {
+    /// Starts SUBSCRIBE on a thread of its own, or only returns its columns if the request is not to be run. With a
+    /// snapshot, the current rows come before the changes.
     pub(crate) async fn subscribe(&self, request: StandardRequest<'_>, session: &Session) -> Result<Results> {
         let Subscribe { name, has_snapshot } = Subscribe::parse(request.sql)?;
         let quoted = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
         let query = format!("SELECT * FROM {}.{}", quoted(&name.schema), quoted(&name.name));
 
-        // Planning a query of the view authorizes the subscription, and finds the column types.
+        // Planning a query of the view, without running it (`false`), authorizes the subscription and finds the column
+        // types.
         let mut results = self.select(request.of_query(&query, false), session).await?;
         let views = session.views(&self.views())?;
         let view =
@@ -103,6 +106,8 @@ impl Server {
         let slot = tenant.slot().await?;
         let scan = TopicScan::connect_exact(self, &tenant.quotas).await?;
         let ranges = self.snapshot_ranges(&view, &scan, session, &mut results.notes).await?;
+
+        // A session can lower the timeout, but not raise it.
         let own_timeout = self.engine(session).properties.limit(SUBSCRIBER_TIMEOUT);
         let timeout = self.read(|state| state.engine.properties.limit(SUBSCRIBER_TIMEOUT)).min(own_timeout);
 
@@ -168,7 +173,8 @@ impl Server {
 }
 
 impl Subscription {
-    /// Blocks until the client leaves, or the subscription ends with an error.
+    /// Blocks until the client leaves, or the subscription ends with an error, whose code is then put in `sqlstate`.
+    /// `ranges` are the offsets of the current rows, which are sent first if `has_snapshot` is set.
     fn run(
         mut self,
         runtime: &tokio::runtime::Handle,
@@ -201,6 +207,8 @@ impl Subscription {
         }
     }
 
+    /// Reads the current rows from the offsets in `ranges`, and sends them if `has_snapshot` is set. Then sends the
+    /// changes after those offsets, and returns only with an error.
     async fn follow(&mut self, ranges: Ranges, has_snapshot: bool) -> Result<()> {
         if !self.view.only_appends() {
             self.latest = Some(LatestRows::create(&self.server.0.tables.spill_directory())?);
@@ -217,6 +225,7 @@ impl Subscription {
             .add(ranges.into_iter().map(|(partition, range)| (partition, range.end..i64::MAX)).collect())?;
         let mut checked_at = Instant::now();
         loop {
+            // A dropped view is reported in preference to the poll's error, since its topic is deleted too.
             let polled = self.scan.poll().await;
             if self.server.views().get(self.view.id).is_err() {
                 return Err(ended("42P01", format!("{} was dropped.", self.view.name)));
@@ -294,6 +303,8 @@ impl Subscription {
             self.timestamp = record.timestamp.max(self.timestamp.saturating_add(1));
         }
 
+        // `latest` holds the current row of each key, and is `None` if rows are only appended. Otherwise a record
+        // without a key is ignored.
         let old = match (&mut self.latest, &record.key) {
             (None, _) => None,
             (Some(_), None) => return Ok(()),
@@ -315,6 +326,8 @@ impl Subscription {
         Ok(())
     }
 
+    /// Sends each change as a row that starts with its timestamp and its diff, which is 1 for an added row and -1 for
+    /// a retracted one. Fails if the client does not read in time.
     async fn send(&mut self, changes: Vec<Change>) -> Result<()> {
         if changes.is_empty() {
             return Ok(());

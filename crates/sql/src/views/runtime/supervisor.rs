@@ -78,6 +78,7 @@ impl Server {
         }
     }
 
+    /// Starts the thread that maintains a materialized view. The task ends when the returned sender is dropped.
     async fn start_task(
         &self,
         view: &Arc<View>,
@@ -139,6 +140,8 @@ impl Supervisor {
             self.checked = Some((views.clone(), Instant::now()));
         }
 
+        // A view can run if its owner is allowed, its topics exist, and it is not halted. The election assigns each
+        // such view to one server, by the name of its changelog.
         let mut runnable = BTreeMap::new();
         for (view, body) in views.materialized() {
             let is_allowed = view.owner.is_none() || self.verdicts.get(&view.id) == Some(&Verdict::Allowed);
@@ -150,6 +153,9 @@ impl Supervisor {
         let polled = self.poll(server, runnable.keys().cloned().collect()).await;
         let won = self.election.as_ref().map(Election::won).unwrap_or_default();
         runnable.retain(|changelog, _| won.contains(changelog));
+
+        // Dropping an entry stops its task. The key includes the number of RESUME statements, so that RESUME starts a
+        // new task.
         self.running.retain(|key, _| runnable.values().any(|(view, body)| (view.id, body.resumes) == *key));
         for (view, body) in runnable.into_values() {
             if let std::collections::btree_map::Entry::Vacant(entry) =
@@ -202,7 +208,8 @@ impl Supervisor {
             .extend(verdicts.into_iter().filter(|(_, verdict)| !matches!(verdict, Verdict::Unknown(_))));
     }
 
-    /// Finds the views that may not run.
+    /// Finds the views that must not run, and records the reason for each as its halt: its owner is denied, the
+    /// process supervisor has suspended it after repeated crashes, or one of its topics is gone.
     async fn check(&mut self, server: &Server, views: &Views) -> Result<()> {
         self.check_owners(server, views).await;
         let own_topics = |view: &View| [view.topic(), changelog_topic(&server.view_application(view.id))];
@@ -225,6 +232,7 @@ impl Supervisor {
                     .map(|reason| format!("It is {reason}. RESUME it to try again.")),
             };
 
+            // A missing topic halts the view only after a while, because a broker may not know a new topic yet.
             let mut expected = own_topics(view).into_iter().zip([&ids.output, &ids.changelog]);
             if let Some((topic, _)) = expected.find(|(topic, id)| found.get(topic) != Some(id)) {
                 let since = missed.get(&view.id).copied().unwrap_or_else(Instant::now);

@@ -181,6 +181,8 @@ impl Server {
             .sum();
         self.0.tenants.of_session(session).await.quotas.pace(QuotaType::Produce, bytes).await;
 
+        // `idle` is the server's one producer for tables. While its lock is held, no other COMMIT on this server can
+        // change a table between the check and the write.
         let mut idle = self.0.views.table_producer.lock().await;
         let topics = self.check_unchanged(&all).await?;
         let written = self.write_transaction(&mut idle, &all).await;
@@ -222,8 +224,12 @@ impl Server {
         session: &Session,
     ) -> Result<Option<String>, Rejection> {
         let views = self.views();
+
+        // A view that this transaction has only just created has nothing to wait for.
         let Ok(committed) = views.get(view.id) else { return Ok(None) };
 
+        // `ends` maps each table, and then each view after its inputs, to the offset that its readers must reach. The
+        // clock of 0 asks for no particular time.
         let covered = async {
             let mut ends = session.written.clone();
             for upstream_view in views.upstream(committed, |_| true) {

@@ -156,6 +156,7 @@ impl Server {
         let queries = self.write_queries(write, &view, request, session).await?;
         let mut rows = WrittenRows { table: view.id.0, records: Vec::new(), bytes: 0, read_end: None };
 
+        // UPDATE and DELETE read the table, and see only its committed rows.
         if write.action.reads_table() {
             if session.has_uncommitted_rows(view.id) || session.creates_view(view.id) {
                 let message = format!(
@@ -174,6 +175,7 @@ impl Server {
         let types = self.table_types(&view).await?;
         let mut warnings = Vec::new();
         for query in &queries {
+            // `true` runs the query, rather than only planning it.
             let mut results = self.select(request.of_query(query, true), session).await?;
             let mut buffers = HeaderBuffers::default();
             while let Some(found) = results.rows.recv().await {

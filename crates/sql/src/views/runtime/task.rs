@@ -100,10 +100,15 @@ impl Task {
         self.wait(async { request.await.map_err(unreachable) })
     }
 
+    /// Runs the view until the task is told to stop, or finds that the view is stopped. After a failure it publishes
+    /// the trouble, and runs again after a growing delay.
     fn run_with_retries(&self) {
         let mut delay = RETRY_DELAY_MIN;
         loop {
             let started_at = Instant::now();
+
+            // The task is told to stop by dropping the sender of `stopped`, after which `has_changed` is no longer
+            // `Ok(false)`. That also interrupts a long computation.
             let stopped = self.stopped.clone();
             let must_end = move || !matches!(stopped.has_changed(), Ok(false));
             let run = || formats::interruption::interruptible(must_end, || self.run()).unwrap_or(Ok(()));
@@ -121,6 +126,9 @@ impl Task {
             }
             tracing::warn!(view = %self.view.name, error = error.message, "a materialized view has failed");
             let message = shortened(&error.message);
+
+            // A server error is reported only once it has kept recurring. Any other error stops the view: the next run
+            // finds that status, and returns.
             let trouble = match error.kind {
                 ErrorKind::Server => (delay >= REPORTED_DELAY).then_some(Trouble::Retrying(message)),
                 _ => Some(Trouble::Stopped(message)),
@@ -142,6 +150,7 @@ impl Task {
 
     /// Returns only after a failure, or if the view is stopped.
     fn run(&self) -> Result<(), Failure> {
+        // A view that has stopped stays so until a RESUME that is newer than its status.
         let last = self.wait(Report::fetch(&self.admin, &self.application))?.status.unwrap_or_default();
         if matches!(last.trouble, Some(Trouble::Stopped(_))) && last.resumes >= self.body.resumes {
             return Ok(());
@@ -262,6 +271,8 @@ impl Run<'_> {
         Ok(has_advanced || !polled.is_empty())
     }
 
+    /// Advances the clock, flushes the pending results, and commits them with the state, the input positions and a new
+    /// status.
     fn commit(&mut self) -> Result<()> {
         let positions = &self.inputs.positions;
         self.dataflow.advance_clock(&mut self.changelog, now())?;
@@ -269,10 +280,13 @@ impl Run<'_> {
             self.dataflow.forget_tombstones(&mut self.changelog, positions.current_at - TOMBSTONE_MS)?;
         }
         self.dataflow.flush(&mut self.changelog)?;
+
+        // A replacement publishes its results only once it has caught up with its inputs (`is_populated`).
         if self.changelog.is_replacing && positions.is_populated {
             replacement::publish_difference(self.task, &mut self.changelog)?;
         }
 
+        // `errors` is the number of rows that are left out, and `error` is the message of one of them.
         let (errors, error) = errors::summary(&self.changelog)?;
         let records = std::mem::take(&mut self.uncommitted_records);
         let have_all_failed = u64::try_from(errors - self.errors).is_ok_and(|new| new >= records);

@@ -85,7 +85,8 @@ impl Server {
         self.record(Change::TopicsCreated { id: view.id, topic, ids }).await
     }
 
-    /// Creates a topic, or takes over an unused one of that name. Returns the topic's id.
+    /// Creates a topic with the cleanup policy `policy` and unlimited retention, or takes over an unused one of that
+    /// name. Returns the topic's id.
     async fn create_view_topic(&self, name: &str, policy: &str) -> Result<String> {
         let admin = &self.0.admin;
         let dropped = self.views().dropped.clone();

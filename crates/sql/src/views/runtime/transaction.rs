@@ -121,6 +121,7 @@ impl Server {
             let evaluated = self.evaluate_write(write, &request, session).await;
             let (rows, notices) =
                 evaluated.inspect_err(|rejection| session.audit(&summary, Some(rejection)))?;
+
             // PostgreSQL's tag of an INSERT has an unused id before the count.
             let id = if write.action.reads_table() { "" } else { " 0" };
             let tag = format!("{}{id} {}", statement.tag(), rows.records.len());
@@ -157,6 +158,7 @@ impl Server {
         let written = tokio::spawn(self.clone().write_definitions(definitions.clone(), session.clone()));
         session.written.extend(written.await.map_err(|error| Error::server(error.to_string()))??);
 
+        // Warn of each new table that has no topic yet.
         let mut warnings = Vec::new();
         for change in definitions.iter().flat_map(|definition| &definition.changes) {
             if let Change::Create(view) = change
@@ -169,6 +171,8 @@ impl Server {
             }
         }
 
+        // A definition waits for its view unless it has WITH NO DATA. A view that cannot be read gives only a warning,
+        // because it has been committed.
         for change in definitions
             .iter()
             .filter(|definition| definition.waits)

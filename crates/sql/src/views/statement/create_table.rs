@@ -75,6 +75,7 @@ fn computed<T>() -> Result<T> {
 }
 
 impl Parser<'_> {
+    /// Parses what follows CREATE TABLE. The five-character codes of errors are PostgreSQL's SQLSTATEs.
     pub(super) fn create_table(&mut self) -> Result<CreateTable> {
         let if_not_exists = self.take("if not exists");
         let name = self.name()?;
@@ -139,6 +140,8 @@ impl Parser<'_> {
         self.column(elements)
     }
 
+    /// Parses a column's definition, and adds it to `elements`. A clause that has no effect is recorded in
+    /// `elements.ignored`.
     fn column(&mut self, elements: &mut Elements) -> Result<()> {
         let name = self.identifier()?;
         let mut rule = rule_of_type(&self.text_until(&COLUMN_CLAUSES)?)?;

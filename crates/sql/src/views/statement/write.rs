@@ -123,8 +123,8 @@ fn values_queries(table: &Table, targets: &[usize], rows: &[Vec<Cell>]) -> Resul
 }
 
 impl Write {
-    /// Returns the queries for the whole rows that the statement writes, or for the keys that it deletes.
-    /// `query_width` is the number of columns of an INSERT's own query.
+    /// Returns the queries for the whole rows that the statement writes, or for the keys that it deletes. `columns`
+    /// are the names of all columns of the table, and `query_width` is the number of columns of an INSERT's own query.
     pub(crate) fn queries(
         &self,
         table: &Table,

@@ -65,7 +65,8 @@ struct Functions {
 }
 
 impl Functions {
-    /// Adds one input to the entry of a group, and returns by how many bytes the entry has grown.
+    /// Adds one input to the entry of a group, and returns by how many bytes the entry has grown. An empty `entry` is
+    /// a new group.
     fn update(&self, entry: &mut Box<[Value]>, mut input: &[u8]) -> Result<isize> {
         let (is_new, mut growth) = (entry.is_empty(), 0);
         if is_new {
@@ -79,6 +80,7 @@ impl Functions {
             };
             let before = size(state);
             match used.argument_count() {
+                // COUNT_DISTINCT takes no argument here, because its values are entries of their own.
                 _ if *state_kind == StateKind::Distinct => {}
                 0 => used.aggregate.update(state, &[]),
                 1 => used.aggregate.update(state, &[take_value(&mut input)?]),
@@ -94,6 +96,7 @@ impl Functions {
             growth += after as isize - before as isize;
         }
 
+        // The group values and the window start follow the arguments in the input. Only a new entry stores them.
         if !is_new {
             return Ok(growth);
         }
@@ -197,12 +200,14 @@ impl Group {
     }
 }
 
+/// Aggregates the input by group and window, and passes one row for each result to `sink`.
 pub(super) fn run<'a>(
     context: &'a Context<'a>,
     input: &'a Plan,
     aggregation: &'a Aggregation,
     sink: Sink<'_>,
 ) -> Outcome {
+    // Windows are given as their size, their advance, and the slot with the rows' time.
     let windows = aggregation.window.map(|(kind, slot)| match kind {
         WindowKind::Tumbling { size } => (size, size, slot),
         WindowKind::Hopping { size, advance } => (size, advance, slot),
@@ -264,7 +269,8 @@ pub(super) fn run<'a>(
 
     match current {
         Some(group) => sink(&result(&group)?.0),
-        // A global aggregate returns one row even for empty input.
+        // An aggregate without GROUP BY returns one row even for empty input. The key of its only group is the
+        // constant 1.
         None if aggregation.is_global && windows.is_none() => {
             sink(&totals.results(&Key::of(vec![Value::Integer(1)]), None, &totals.initial())?.0)
         }

@@ -12,6 +12,8 @@ use crate::ksql::pull_executor::row_operators::compile_all;
 use crate::ksql::pull_plan::Join;
 use crate::standard::errors::to_analytics;
 
+/// Joins the two inputs, and passes each result to `sink`. A side is preserved if its unmatched rows are returned too,
+/// with nulls for the other side.
 pub(super) fn run<'a>(context: &'a Context<'a>, join: &'a Join, sink: Sink<'_>) -> Outcome {
     let left_keys = compile_all(join.keys.iter().map(|(left, _)| left), &join.left)?;
     let right_keys = compile_all(join.keys.iter().map(|(_, right)| right), &join.right)?;
@@ -36,7 +38,8 @@ pub(super) fn run<'a>(context: &'a Context<'a>, join: &'a Join, sink: Sink<'_>) 
         sink(&joined)
     };
 
-    // The whole right side is pushed first. A row with a null in its key can match nothing.
+    // The whole right side is pushed first. `encode` returns false for a row with a null in its key, which can match
+    // nothing.
     context.run(&join.right, &mut |row| match encode(&right_keys, row, &mut key, &mut value) {
         true => Ok(plan.push_right(&key, &value)?),
         false if preserves_right => emit([None, Some(&value)]),

@@ -47,7 +47,8 @@ impl Sessions {
     }
 }
 
-/// Aggregates the input by group and session. `slot` is the slot with the rows' time.
+/// Aggregates the input by group and session. `gap` is the inactivity in milliseconds that ends a session, and `slot`
+/// is the slot with the rows' time. Rows without a valid time are left out.
 pub(super) fn run<'a>(
     context: &'a Context<'a>,
     input: &'a Plan,

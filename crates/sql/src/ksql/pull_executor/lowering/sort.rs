@@ -86,7 +86,9 @@ pub(super) fn distinct<'a>(context: &'a Context<'a>, input: &'a Plan, sink: Sink
     groups.flush()?;
     found.try_iter().try_for_each(|row| sink(&row))?;
 
-    // The rows that were held back after states were saved are deduplicated by sorting.
+    // Once the keys have outgrown memory, states are saved to disk, and new rows are held back because their keys may
+    // have occurred before. Those rows are deduplicated by sorting. An empty row marks a key whose row was already
+    // sent.
     if !function.has_saved.load(Ordering::Relaxed) {
         return Ok(());
     }

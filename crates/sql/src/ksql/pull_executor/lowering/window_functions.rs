@@ -15,6 +15,7 @@ use crate::syntax::expression::Over;
 /// A row, and the position of the first row that sorts equal to it.
 type Member = (Vec<Value>, usize);
 
+/// Passes each input row to `sink`, with the value of the window function appended.
 pub(super) fn run<'a>(
     context: &'a Context<'a>,
     input: &'a Plan,
@@ -28,6 +29,9 @@ pub(super) fn run<'a>(
     let (mut partition_key, mut last_key) = (None::<Vec<u8>>, Vec::new());
     let (mut members, mut size) = (Vec::<Member>::new(), 0);
     let (mut position, mut first_peer, mut dense_rank) = (0, 0, 0);
+
+    // An aggregate is running if its frame goes from the partition's start (`i64::MIN`) to the current row (0), or,
+    // without a ROWS clause, to the row's last peer.
     let is_running =
         matches!(function, WindowFunction::Aggregate(_)) && matches!(over.rows, None | Some((i64::MIN, 0)));
     let mut carried = None;
@@ -128,6 +132,8 @@ fn emit<'a>(
     let (mut output, mut ticker) = (Vec::new(), context.ticker());
 
     for (position, (row, first_peer)) in members.iter().enumerate() {
+        // A ROWS clause gives the frame's first and last row relative to this one. Without it, the frame ends with
+        // this row's last peer, which is a row that sorts equal to it.
         let frame = match over.rows {
             Some((first, last)) => {
                 let index = |offset: i64| {
@@ -143,6 +149,8 @@ fn emit<'a>(
                 WindowFunction::FirstValue | WindowFunction::LastValue if frame.is_empty() => Value::Null,
                 WindowFunction::FirstValue => arguments[0].evaluate(&members[frame.start].0),
                 WindowFunction::LastValue => arguments[0].evaluate(&members[frame.end - 1].0),
+
+                // The arguments of LAG and LEAD are the value, the distance (1 if omitted), and the default.
                 WindowFunction::Neighbor { is_lead } => {
                     let distance =
                         arguments.get(1).map_or(Some(1), |distance| distance.evaluate(row).as_i64());

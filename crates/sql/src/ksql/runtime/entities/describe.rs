@@ -46,7 +46,8 @@ fn query_summary(query: &Persistent) -> Json {
     })
 }
 
-/// Returns the description of a stream or table, without the queries whose topics the caller may not see.
+/// Returns the description of a stream or table, without the queries whose topics the caller may not see. The counts
+/// of partitions and replicas are 0 unless `extended` is set.
 async fn described(server: &Server, source: &Arc<Source>, extended: bool, caller: &Caller) -> Result<Json> {
     let name = &source.name;
     let sees = |query: &Persistent| {
@@ -147,6 +148,7 @@ pub(super) async fn all(
     Ok(entity("source_descriptions", text, &[("sourceDescriptions", all.into())]))
 }
 
+/// Answers DESCRIBE FUNCTION. `text` is the statement's SQL.
 pub(super) fn function(server: &Server, name: &str, text: &str) -> Result<Json> {
     let name = name.to_uppercase();
     let found = server
@@ -156,6 +158,7 @@ pub(super) fn function(server: &Server, name: &str, text: &str) -> Result<Json> 
     let Entry { signatures, about, kind, .. } =
         found.ok_or_else(|| Error::statement(format!("Can't find any functions with the name '{name}'.")))?;
 
+    // A signature has the form `(TYPE, TYPE...) -> TYPE`, and semicolons separate the overloads.
     let describe_signature = |signature: &str| {
         let (parameters, result) = signature.split_once("->").unwrap_or((signature, ""));
         let parameters = parameters.trim().trim_start_matches('(').trim_end_matches(')');
@@ -208,7 +211,9 @@ pub(super) fn running(server: &Server, id: &str, session: &Session) -> Result<Js
             || caller.allows_on_cluster(Operation::Describe);
         let if_visible = |text: String| if sees_input { text } else { String::new() };
 
-        // Errors may quote records, so only a caller who may read the input sees their text.
+        // Errors may quote records, so only a caller who may read the input sees their text. `reason` says why the
+        // server has paused the query. Failures of the query have the type SYSTEM, and problems with single records
+        // the type USER.
         let reason = health.reason.map(|reason| if sees_input { reason } else { HIDDEN.to_owned() });
         let failures = health.error.into_iter().map(|text| (text, "SYSTEM"));
         let errors = failures.chain(query.planned.problems.last().into_iter().map(|text| (text, "USER")));
@@ -220,6 +225,7 @@ pub(super) fn running(server: &Server, id: &str, session: &Session) -> Result<Js
         let reads = query.planned.reads.iter().filter(|_| sees_input);
         let reads: Vec<&str> = reads.map(|source| source.name.as_str()).collect();
 
+        // A property that has the server's own value is shown only to a caller who may see the server's configuration.
         let sees_server = caller.allows_on_cluster(Operation::DescribeConfigs);
         let properties: serde_json::Map<String, Json> = (query.properties.0.iter())
             .filter(|(name, value)| sees_server || server.0.properties.0.get(*name) != Some(value))

@@ -28,6 +28,8 @@ fn listed(source: &Source) -> Json {
     })
 }
 
+/// Answers a SHOW statement, whose SQL is `text`. Streams and tables are listed only if the caller may see their
+/// topics.
 pub(super) async fn show(server: &Server, show: &Show, text: &str, session: &Session) -> Result<Json> {
     let sources = |kind: Kind| -> Vec<Arc<Source>> {
         server.read(|state| {

@@ -24,6 +24,8 @@ fn is_storable(column: &TypedColumn) -> bool {
 }
 
 impl Execution<'_> {
+    /// Runs CREATE TABLE. If the name is taken, IF NOT EXISTS gives a notice instead of an error. A table is stored in
+    /// the catalog as a view without a query or inputs.
     pub(super) async fn create_table(&mut self, create: &CreateTable) -> Result<()> {
         let name = &create.name;
         let is_taken = self.views.named(name).is_some()
@@ -38,6 +40,7 @@ impl Execution<'_> {
             );
         }
 
+        // The ACLs of the default topic decide who may take a name.
         self.check_may_create(&Table::default_topic(name))?;
         self.check_new_name(name).await?;
         let columns = self.typed_columns(create).await?;
