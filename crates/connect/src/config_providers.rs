@@ -64,6 +64,8 @@ impl Providers {
             .filter_map(|rest| rest.split_once('}'));
         for (name, _) in references {
             let reference = format!("${{{name}}}");
+
+            // A reference that cannot be resolved, or that resolves to itself, has no secret to hide.
             let Some(secret) = self.text(&reference).ok().filter(|secret| *secret != reference) else {
                 continue;
             };
@@ -78,7 +80,7 @@ impl Providers {
         move |text| {
             let (mut redacted, mut rest) = (String::new(), text);
             while let Some(next) = rest.chars().next() {
-                // A short value such as `1` counts only as a whole word.
+                // A secret of up to five bytes, such as `1`, counts only as a whole word.
                 let found = secrets.iter().find(|(secret, _)| {
                     rest.strip_prefix(secret).is_some_and(|after| {
                         secret.len() > 5

@@ -120,6 +120,8 @@ pub(crate) async fn load(builtin: &[Plugin], worker: &Properties) -> Option<&'st
     converters.retain(|stage| is_used(stage.class));
     problems.iter().for_each(|problem| tracing::warn!("{problem}"));
 
+    // `all` has the connectors that a class name selects by default. `external` has every connector on the path,
+    // including those that a built-in one takes precedence over.
     let (mut all, mut external) = (builtin.to_vec(), Vec::<External>::new());
     for connector in found {
         let class = connector.plugin.class;

@@ -190,6 +190,7 @@ impl Owners {
             };
             let permissions = self.permissions(owner).await;
 
+            // `standing` has the owner's permissions, or the reason why none of the owner's connectors may run.
             // A check that fails never withdraws permissions: the last result holds until the next check succeeds.
             let mut standing = standing.lock();
             match (has_password, permissions) {

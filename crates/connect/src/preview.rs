@@ -105,6 +105,8 @@ async fn source(
         let mut task = make();
         task.start(SourceTaskContext::for_preview(), &config).await?;
 
+        // `patience` limits the whole preview. After each record, the preview ends sooner if no other follows within
+        // `PAUSE_MAX`. A source's record has no Kafka offset, hence the `None`.
         let latest = Instant::now() + options.patience;
         let mut deadline = latest;
         while records.len() < options.records {
@@ -138,7 +140,8 @@ fn default_worker(config: &Config, options: &PreviewOptions) -> Result<WorkerCon
     WorkerConfig::parse(&settings)
 }
 
-/// Reads the first records of a sink's topics, without a consumer group.
+/// Reads the first records of a sink's topics, each with its offset, without a consumer group. Without a `worker`,
+/// default worker settings are used, and the connector's client overrides are ignored.
 async fn sink(
     worker: Option<&WorkerConfig>,
     plugin: &Plugin,
@@ -167,8 +170,12 @@ async fn sink(
         partitions.extend(consumer.partitions_of(topic).await?);
     }
     consumer.assign(partitions)?;
+
+    // An empty list stands for all assigned partitions.
     consumer.seek_to_beginning(&[])?;
 
+    // `patience` limits the whole preview. After each record, the preview ends sooner if no other follows within
+    // `PAUSE_MAX`.
     let latest = Instant::now() + options.patience;
     let (mut deadline, mut records) = (latest, Records::new());
     while records.len() < options.records && Instant::now() < deadline {

@@ -65,6 +65,7 @@ pub(crate) fn router(service: Service) -> Router {
         )
         .layer(middleware::from_fn_with_state(service.clone(), forward::to_leader));
 
+    // Any worker accepts these routes, although a few of them change something.
     let reads = Router::new()
         .route("/", get(plugins::server))
         .route("/health", get(plugins::health))

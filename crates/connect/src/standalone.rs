@@ -76,6 +76,8 @@ pub async fn start(properties: &Properties, surroundings: Surroundings) -> Resul
     start_on(properties, surroundings, None).await
 }
 
+/// Starts a standalone worker. `endpoint` is a REST listener that is already bound. Without one, the worker binds its
+/// own.
 pub(crate) async fn start_on(
     properties: &Properties,
     surroundings: Surroundings,
@@ -91,6 +93,8 @@ pub(crate) async fn start_on(
         )
     })?);
 
+    // `lock` is `None` if the offsets file cannot be locked, as when another worker uses it. Only a worker that has
+    // the lock may move from a taken default port to a free one.
     let lock = lock_offsets(&file);
     let endpoint = match endpoint {
         Some(endpoint) => endpoint,
@@ -99,6 +103,8 @@ pub(crate) async fn start_on(
     let worker_id = endpoint.worker_id.clone();
     let cluster_id = cluster_id(&config).await?;
 
+    // `Offsets::new` takes a closure that cannot fail. So if the file cannot be opened, a log in memory stands in
+    // until the error is returned.
     let memory = |replay| Box::new(MemoryLog::new(replay)) as Box<dyn Log>;
     let mut opened = Ok(());
     let offsets = Offsets::new(|replay| match FileLog::open(&file, replay.clone()) {
@@ -110,6 +116,7 @@ pub(crate) async fn start_on(
     });
     opened?;
 
+    // Nobody changes a standalone worker's assignment, so only the receiving end of its channel is kept.
     let assignment = Assignment { generation: 0, leader: None, work: AssignedWork::Everything };
     let parts = HerderParts {
         providers: surroundings.providers.map_or_else(|| Providers::parse(properties), Ok)?,

@@ -193,10 +193,14 @@ impl Warnings {
         current.map(|kind| kind.warning.clone()).collect()
     }
 
-    /// Counts one case. The message is formatted and logged only for the first case of a kind.
+    /// Counts one case. Cases with the same `subject` and `outcome` are one kind. `outcome` says what became of the
+    /// data in a lossy conversion, and is `None` for any other warning. The message is formatted and logged only for
+    /// the first case of a kind.
     fn count(&self, subject: &str, outcome: Option<&str>, message: &dyn Display) {
         let lossy = outcome.is_some();
         let mut kinds = self.kinds.lock();
+
+        // Beyond `KINDS_MAX`, all new lossy kinds share one entry, and all other new kinds share another.
         let known = kinds.iter_mut().enumerate().find(|(index, kind)| {
             let is_overflow = *index >= KINDS_MAX && kind.warning.lossy == lossy;
             is_overflow || (kind.subject == subject && kind.outcome.as_deref() == outcome)

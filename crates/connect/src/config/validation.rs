@@ -125,6 +125,7 @@ impl Validation {
 
     /// Returns the undefined keys, each with the most similar defined name.
     pub fn unknown(&self) -> Vec<(String, Option<String>)> {
+        // A key with one of these prefixes is known if a Kafka client reads the rest of its name.
         const CLIENTS: [&str; 6] = [
             "producer.override.",
             "consumer.override.",
@@ -141,6 +142,7 @@ impl Validation {
                 || unused_settings::is_client_key(&CLIENTS, name, &self.properties[name])
         };
 
+        // The worker reads these keys itself, so they are checked even if the connector may have undeclared keys.
         const WORKER: [&str; 6] = [
             "transforms.*",
             "predicates.*",

@@ -99,6 +99,7 @@ fn keeps_whitespace(name: &str) -> bool {
 }
 
 impl Validator {
+    /// Checks a parsed value, and returns Kafka's message if the value is invalid.
     fn check(&self, value: &ConfigValue) -> Result<(), String> {
         let one_of = |words: &[&str], any_case: bool| {
             let known = |word: &String| {
@@ -130,6 +131,8 @@ impl Validator {
             }
             (Self::Check(check), ConfigValue::String(text) | ConfigValue::Password(text)) => check(text),
             (Self::Check(check), other) => check(&other.shown().unwrap_or_default()),
+
+            // The value is within its bounds, or the validator does not apply to a value of this type.
             _ => Ok(()),
         }
     }

@@ -163,6 +163,8 @@ impl Converter for JsonConverter {
         Ok(Some(self.finish(json)))
     }
 
+    /// Parses JSON. The schema is the one of `schema.content` if that is set, or else the envelope's, if
+    /// `schemas.enable` is set.
     fn read(&self, _topic: &str, bytes: Option<&Bytes>) -> Result<SchemaAndValue> {
         let Some(bytes) = bytes else { return Ok(SchemaAndValue::NULL) };
         let json = read::parse(bytes)?;
@@ -182,6 +184,8 @@ impl Converter for JsonConverter {
             )
         };
         let Value::Map(mut map) = json else { return Err(not_an_envelope()) };
+
+        // The `0` requires that no other field remains after the two have been removed.
         let (Some(schema), Some(payload), 0) =
             (map.swap_remove("schema"), map.swap_remove("payload"), map.len())
         else {
@@ -196,6 +200,7 @@ impl Converter for JsonConverter {
 }
 
 impl JsonConverter {
+    /// Creates the converter from its settings. `logical.format=text` takes effect only with `schemas.enable=false`.
     fn new(config: &Config) -> Result<Self> {
         let content = config.optional("schema.content").filter(|text| !text.trim().is_empty());
         let fixed = match content {

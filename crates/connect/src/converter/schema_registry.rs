@@ -305,6 +305,8 @@ impl RegistryConverter {
 
         let choice = match (config.boolean("auto.register.schemas"), config.int("use.schema.id")) {
             (true, _) => automatic(self.define(schema)?),
+
+            // A negative `use.schema.id` means that no id is set.
             (_, id @ 0..) => SchemaChoice::Id(id as i32),
             _ if config.boolean("use.latest.version") => SchemaChoice::Latest,
             _ => SchemaChoice::Lookup(self.define(schema)?),
@@ -422,6 +424,7 @@ impl RegistryConverter {
 }
 
 impl Converter for RegistryConverter {
+    /// Encodes a value with the id of its registered schema. A null value is written as no bytes.
     fn write(&self, topic: &str, data: &SchemaAndValue) -> Result<Option<Bytes>> {
         if data.value.is_null() {
             return Ok(None);
@@ -443,6 +446,10 @@ impl Converter for RegistryConverter {
         let mapping = &mut known[index.unwrap_or(0)];
 
         let value = values::export(&data.value, &schema)?;
+
+        // `widened` gives a precision to decimals whose scale takes up all of the default one. The subject may have
+        // the narrow schema from an earlier release, and a value that fits that schema keeps its id. Any other value
+        // is written with the widened schema.
         if let Some(narrow) = &mapping.narrow
             && let Ok(record) = narrow.write(&value)
         {

@@ -37,7 +37,7 @@ impl Converter for SimpleHeaderConverter {
     }
 }
 
-/// Writes a value as text. Strings inside an array or map are quoted.
+/// Writes a value as text. `inside` says that the value is part of an array or map, where strings are quoted.
 fn write(text: &mut String, value: &Value, inside: bool) {
     match value {
         Value::String(string) if inside => {

@@ -141,6 +141,9 @@ impl Value {
             (Self::Date(_), _, Some(Logical::Date)) => true,
             (Self::Time(_), _, Some(Logical::Time)) => true,
             (Self::Timestamp(_), _, Some(Logical::Timestamp)) => true,
+
+            // A schema with a logical type accepts only the values above, and not a plain value of its underlying
+            // type.
             (_, _, Some(_)) => false,
             (Self::Int8(_), Kind::Int8, _)
             | (Self::Int16(_), Kind::Int16, _)

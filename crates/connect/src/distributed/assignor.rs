@@ -49,7 +49,8 @@ fn share<T: Ord + Clone>(
     let mut shares = Shares::new();
     let mut kept: BTreeMap<&String, Vec<T>> = BTreeMap::new();
     for (member, work) in members {
-        // Revoke work that no longer exists or that an earlier member also runs.
+        // Revoke work that no longer exists or that an earlier member also runs. A member's share is a pair: its newly
+        // assigned items (`.0`) and its revoked ones (`.1`).
         let (keep, revoked) = of(work).iter().cloned().partition::<Vec<_>, _>(|item| free.remove(item));
         shares.insert(member.clone(), (BTreeSet::new(), revoked.into_iter().collect()));
         kept.insert(member, keep);

@@ -108,7 +108,8 @@ impl Member {
         self.wait_until_applied().await;
     }
 
-    /// Runs one generation, from JoinGroup until the next rebalance.
+    /// Runs one generation, from JoinGroup until the next rebalance. `last_response` is updated whenever a request to
+    /// the coordinator succeeds, and `ended` asks the worker to leave the group.
     async fn generation(
         &mut self,
         last_response: &mut Instant,
@@ -125,6 +126,7 @@ impl Member {
         let joined = self.member.join(&protocols).await?;
         *last_response = Instant::now();
 
+        // A protocol name that is not in the table is treated as version 1.
         let version =
             PROTOCOLS.iter().find(|(name, _)| *name == joined.protocol).map_or(1, |(_, version)| *version);
         let leads = joined.leader == self.member.id();
@@ -197,11 +199,14 @@ impl Member {
         });
     }
 
-    /// As the leader, computes the assignments and maintains the session key that signs internal requests.
+    /// As the leader, computes the assignments and maintains the session key that signs internal requests. Returns
+    /// each member's id with its assignment, encoded in this protocol `version`, and all the work that the group has
+    /// to run.
     async fn lead(&self, joined: &Joined, version: i16) -> Result<(Vec<(String, Bytes)>, Work)> {
         self.herder.catch_up().await?;
         let configs = self.herder.configs_now();
 
+        // A member whose metadata cannot be decoded counts as running nothing.
         let known = joined
             .members
             .iter()
@@ -230,8 +235,8 @@ impl Member {
         Ok((decisions.collect(), all))
     }
 
-    /// Sends heartbeats until the worker must rejoin. The leader also rejoins when the work that it assigned
-    /// changes.
+    /// Sends heartbeats until the worker must rejoin. The leader also rejoins when the work that it assigned changes.
+    /// `assigned_work` is that work, and is `None` on every other worker.
     async fn heartbeat_loop(
         &mut self,
         assigned_work: Option<Work>,
@@ -251,6 +256,9 @@ impl Member {
                             *last_response = Instant::now();
                             self.herder.lease().end_at(sent_at + self.session);
                         }
+
+                        // An error with a code is the coordinator's answer, such as a rebalance. Any other failure is
+                        // tolerated until the session times out.
                         Err(error) if error.code().is_some() => return Err(error.into()),
                         Err(error) if last_response.elapsed() > self.session => return Err(error.into()),
                         Err(error) => tracing::warn!(%error, "a heartbeat failed"),

@@ -88,6 +88,7 @@ pub(super) async fn search(settings: &Settings) -> Found {
     let Found { mut connectors, mut transforms, mut converters, mut problems } = Found::default();
     for root in settings.path.iter().map(|root| std::path::absolute(root).unwrap_or_else(|_| root.into())) {
         let entries = match entries(&root) {
+            // A root with a manifest is itself one plugin, so its entries are not searched.
             Ok(_) if root.join(MANIFEST).is_file() => Vec::new(),
             Ok(entries) => entries,
             Err(error) => {

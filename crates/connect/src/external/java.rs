@@ -108,8 +108,8 @@ fn tool(name: &str) -> PathBuf {
         .map_or_else(|| name.into(), |home| Path::new(&home).join("bin").join(name))
 }
 
-/// Returns the directory of the host's classes. The classes are compiled again if temporary files have been cleaned
-/// up.
+/// Returns the directory of the host's classes, which are compiled against the Kafka JARs in `api`. The classes are
+/// compiled again if temporary files have been cleaned up, which shows in a changed number of files.
 fn compiled(api: &[PathBuf]) -> std::result::Result<PathBuf, Box<dyn std::error::Error + Send + Sync>> {
     static DIRECTORY: Mutex<Option<(PathBuf, usize)>> = Mutex::new(None);
     let count = |directory: &Path| std::fs::read_dir(directory.join("ottla/host")).map_or(0, Iterator::count);
@@ -126,7 +126,8 @@ fn compiled(api: &[PathBuf]) -> std::result::Result<PathBuf, Box<dyn std::error:
         .arg("-d")
         .arg(directory.path());
 
-    // The search needs no unzipping, because the names of a JAR's entries are not compressed.
+    // `PluginMetrics` marks the API of Kafka 4.1 or later. For an older API, the source lines that need 4.1 are left
+    // out. The search needs no unzipping, because the names of a JAR's entries are not compressed.
     let has_metrics = |jar| {
         std::fs::read(jar)
             .is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("metrics/PluginMetrics.class"))

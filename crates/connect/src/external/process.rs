@@ -79,7 +79,8 @@ impl Process {
         Ok((Self::start(&external.command, name, timeout).await?, external))
     }
 
-    /// Starts a plugin's process. `name` labels the process's lines in the worker's log.
+    /// Starts a plugin's process. `name` labels the process's lines in the worker's log, and `timeout` limits each
+    /// call.
     pub(super) async fn start(command: &Command, name: &str, timeout: Duration) -> Result<Self> {
         let mut command = match command {
             Command::Java(launch) => launch.command().await?,
@@ -128,7 +129,8 @@ impl Process {
         self.call_with(name, request.to_string().as_bytes(), |result| serde_json::from_str(result)).await
     }
 
-    /// Sends a whole request, and passes the text of its result to `read`.
+    /// Sends a whole request, and passes the text of its result to `read`. `name` names the call in error messages.
+    /// Once the process has failed, every later call returns the same error.
     pub(super) async fn call_with<T>(
         &mut self,
         name: &str,
@@ -152,6 +154,8 @@ impl Process {
             }
         };
 
+        // The outer error is a response that breaks the protocol, and fails the process. The inner error is one that
+        // the plugin reports, and fails only this call.
         let outcome = serde_json::from_slice(&line).and_then(|response| match response {
             Response { error: Some(Failure { kind, message }), .. } => {
                 Ok(Err(Error::new(error_kind(&kind), message)))

@@ -43,6 +43,8 @@ pub fn generate_rust(directory: &Path, is_source: bool) -> Result<String> {
     write_project(directory, is_source, &files)
 }
 
+/// Creates the project's directory, and writes `files`, each a relative path with its text. Returns the connector's
+/// class name, which is made from the directory's name and replaces `ExampleSource` or `ExampleSink` in the texts.
 fn write_project(directory: &Path, is_source: bool, files: &[(&str, &str)]) -> Result<String> {
     let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     if !name.starts_with(|c: char| c.is_ascii_alphabetic())

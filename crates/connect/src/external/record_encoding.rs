@@ -109,6 +109,8 @@ impl Reader {
         Ok(self.0.entry(text.to_owned()).insert_entry(read_schema(text)?).get().clone())
     }
 
+    /// Decodes the records that a plugin's source has polled. Keys, values and headers name their schemas by an index
+    /// into the batch's list of schemas.
     pub(super) fn records(&mut self, batch: Batch<'_>) -> Result<Vec<SourceRecord>> {
         let schemas: Vec<_> =
             batch.schemas.iter().map(|schema| self.schema(schema.get())).collect::<Result<_>>()?;

@@ -60,6 +60,8 @@ impl ExternalSink {
         let process = self.process.as_mut().ok_or_else(|| Error::fatal("the task is not running"))?;
         let reply: Reply = process.call_with(name, request, |result| serde_json::from_str(result)).await?;
 
+        // With `errors.tolerance=all`, `kept` has the records since the last flush. A rejection of any other record
+        // fails the task. No record has the offset -1, which stands in for a missing one.
         for rejected in &reply.rejected {
             let (partition, offset) = (rejected.partition(), rejected.offset.unwrap_or(-1));
             let message = format!(

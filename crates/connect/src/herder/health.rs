@@ -57,7 +57,8 @@ impl Herder {
         }
     }
 
-    /// Returns the connectors and their findings, as far as `caller` may see them. `None` is an unknown user.
+    /// Returns the connectors and their findings, as far as `caller` may see them. `None` is an unknown user, who sees
+    /// no topics and no causes except those of denials.
     pub(crate) fn report(&self, caller: Option<&Caller>) -> Report {
         let configs = self.configs_now();
         let mut report = Report::default();
@@ -101,6 +102,8 @@ impl Herder {
         let task_count = configs.tasks_of(name).len();
         let mut all = of_status(&subject, connector_status.as_ref(), statuses.connector_remarks(name));
 
+        // A running connector has a trace only while it retries. An `if_lasting` candidate is reported only once it
+        // has persisted for a while.
         match connector_status.filter(|status| status.state == State::Running).map(|status| status.trace) {
             Some(Some(trace)) => {
                 all.push(Candidate::if_lasting(Finding::new(
@@ -124,6 +127,7 @@ impl Herder {
             all.extend(of_status(&subject, statuses.task(&task).as_ref(), statuses.remarks(&task)));
         }
 
+        // Of the candidates with the same code, the one that is reported soonest is kept.
         all.sort_by_key(|candidate| (candidate.finding.code, candidate.patience_ms));
         all.dedup_by(|other, kept| {
             let is_same = other.finding.code == kept.finding.code;

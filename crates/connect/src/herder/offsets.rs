@@ -132,6 +132,8 @@ impl Herder {
         ))
     }
 
+    /// Applies offset changes to a connector and then to its store or group, and returns the REST response. `is_reset`
+    /// says that the request is a reset instead of an alteration.
     async fn apply(
         &self,
         name: &str,
@@ -142,7 +144,8 @@ impl Herder {
         let config = self.with_release(name, self.shared.providers.resolve(&self.config(name)?)?);
         check_key_files(&config)?;
 
-        // The connector is asked first, so that offsets which it refuses are never stored.
+        // The connector is asked first, so that offsets which it refuses are never stored. It returns false if it does
+        // not support changing offsets that it manages externally, which changes only the message.
         let connector = (plugin.connector)();
         let (is_supported, done) = if is_reset {
             (connector.reset_offsets(&config, &changes).await?, "reset")
@@ -157,6 +160,9 @@ impl Herder {
             }
             OffsetChanges::Sink(offsets) => {
                 self.alter_group(name, offsets).await?;
+
+                // A sink's entries in the offset store are the ids of its topics and destinations. A reset forgets
+                // those ids.
                 let topic_ids = self.shared.offsets.read(name).await?.all();
                 if is_reset && !topic_ids.is_empty() {
                     let entries = topic_ids.into_iter().map(|(key, _)| {

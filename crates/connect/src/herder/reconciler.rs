@@ -135,6 +135,8 @@ pub(super) async fn run(
         let snapshot = configs.borrow_and_update().clone();
         let assigned = assignment.borrow_and_update().clone();
         reconciler.reconcile(&snapshot, &assigned).await;
+
+        // `done` tells the waiting group member which assignment has been fully applied.
         reconciler.herder.shared.done.send_replace(assigned);
 
         let next_start = reconciler.next_start();
@@ -200,6 +202,7 @@ impl Reconciler {
         self.end_connectors(gone).await;
         self.delete_stale_statuses(snapshot, assigned).await;
 
+        // Starting is idempotent: what already runs, or waits for its restart, is not started again.
         for (name, spec) in connectors {
             self.start_connector(name, spec);
         }
@@ -380,6 +383,9 @@ impl Reconciler {
         let number = self.last_instance;
         let (config, target, Clearance { denial, .. }) = spec.clone();
         let entry_in = |phase| Entry { spec: spec.clone(), number, phase, failures, since };
+
+        // A connector that is paused or stopped, or whose owner lacks a permission (`denial`), only gets a status.
+        // `Phase::Down(None)` means that no restart is scheduled.
         if target != Target::Started || denial.is_some() {
             let state = if target == Target::Stopped { State::Stopped } else { State::Paused };
             self.connectors.insert(name.clone(), entry_in(Phase::Down(None)));
@@ -393,6 +399,8 @@ impl Reconciler {
         let (plugin, resolved) = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
+                // The error goes through the message queue, so that it is handled like the failure of a running
+                // connector.
                 self.connectors.insert(name.clone(), entry_in(Phase::Down(None)));
                 let _ = herder.messages.send(Message::ConnectorEnded(name, number, Err(error)));
                 return;
@@ -414,12 +422,16 @@ impl Reconciler {
         }
         let entry = Entry { since: Instant::now(), ..entry_in(Phase::Up(running, ended)) };
         self.connectors.insert(name.clone(), entry);
+
+        // A connector that has run before shows as restarting until it reports its start.
         if self.herder.shared.statuses.connector(&name).is_some() {
             self.queue_connector_status(&name, State::Restarting, None);
         }
     }
 
-    /// Starts a task, unless its restart is not due. A task that is already running only gets its target state.
+    /// Starts a task, unless its restart is not due. A task that is already running only gets its target state. `spec`
+    /// has the connector's configuration (`.0`), the task's (`.1`) and the owner's clearance (`.2`). `generation` is
+    /// the group's generation, for the task's statuses.
     fn start_task(&mut self, id: TaskId, spec: TaskSpec, wanted: TargetState, generation: i32) {
         let failures = match self.tasks.get(&id) {
             Some(Entry { phase: Phase::Up(task, _), .. }) => return task.want(wanted),
@@ -431,6 +443,8 @@ impl Reconciler {
         self.last_instance += 1;
         let number = self.last_instance;
         let since = Instant::now();
+
+        // A task whose owner lacks a permission stays paused, with no restart scheduled.
         if let Some(denial) = spec.2.denial.clone() {
             tracing::warn!(task = %id, "the task is {}", denial.trim_end());
             self.queue_task_status(&id, State::Paused, Some(denial));
@@ -445,6 +459,7 @@ impl Reconciler {
         let (plugin, connector, task) = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
+                // The error goes through the message queue, so that it is handled like the failure of a running task.
                 let entry = Entry { spec, number, phase: Phase::Down(None), failures, since };
                 self.tasks.insert(id.clone(), entry);
                 let _ = herder.messages.send(Message::TaskEnded(id, number, Err(error)));
@@ -453,6 +468,8 @@ impl Reconciler {
         };
 
         let configs = (spec.0.clone(), spec.1.clone());
+
+        // With exactly-once support, a source task fences the connector's earlier tasks before it starts.
         let fence = self.herder.fence_of(&self.forward, &id, &configs).filter(|_| plugin.is_source());
         let listener = TaskListener { herder: self.herder.clone(), number, plugin, generation };
         let connector = self.herder.with_release(&id.connector, connector);
@@ -511,7 +528,9 @@ impl Reconciler {
         change(&mut self.herder.shared.observed.lock());
     }
 
-    /// Handles one message. Messages from an instance that has since been replaced are ignored.
+    /// Handles one message. `number` identifies the instance that sent it, and messages from an instance that has
+    /// since been replaced are ignored. `entry.spec.0` is the connector's configuration, whose secrets are removed
+    /// from traces.
     async fn handle(&mut self, message: Message) {
         match message {
             Message::Connector(name, number, event) => {
@@ -581,6 +600,7 @@ impl Reconciler {
                 }
             }
             Message::Warned(id, number) => {
+                // The last status is queued again, because a status is written together with the current warnings.
                 if self.tasks.get(&id).is_some_and(|entry| entry.number == number)
                     && let Some(status) = self.written_statuses.tasks.get(&id).cloned()
                 {
@@ -596,22 +616,27 @@ impl Reconciler {
     }
 
     /// Asks the leader to write a connector's task configs, if they differ from the stored ones. A failed write is
-    /// retried later.
+    /// retried later, as a message from the connector's instance `number`.
     async fn store_task_configs(&self, name: String, number: u64, tasks: Vec<Properties>) -> Result<()> {
         let herder = &self.herder.shared;
         let now = herder.configs.now();
+
+        // Nothing is written for a connector that has meanwhile been deleted, or given an unknown class.
         let Some(config) = now.connectors.get(&name) else { return Ok(()) };
         let Ok(plugin) = plugin_of(herder.plugins, config) else { return Ok(()) };
 
         let generated = tasks.clone();
         let tasks: Vec<_> =
             tasks.into_iter().map(|task| complete_task_config(task, config, &plugin, &self.herder)).collect();
+
+        // `applied` has the connector config from which the stored task configs were generated.
         if now.applied.get(&name) == Some(config) && now.tasks_of(&name) == tasks {
             return Ok(());
         }
 
         let leader = herder.assignment.borrow().leader.clone();
         let written = match leader {
+            // Without the address of a leader, this worker is the leader.
             None => {
                 self.herder.put_tasks(&name, tasks).await.map_err(|refusal| Error::retriable(refusal.message))
             }

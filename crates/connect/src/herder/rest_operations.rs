@@ -330,6 +330,8 @@ impl Herder {
         }
 
         let mut status = self.status_of(name)?;
+
+        // The request gets its real number when the config store replays it.
         let request = RestartRequest { number: 0, include_tasks, only_failed };
         self.shared.configs.write([Change::Restart(name.to_owned(), request)]).await?;
         if !include_tasks && !only_failed {

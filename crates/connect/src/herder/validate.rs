@@ -128,6 +128,8 @@ fn find_named_plugin(plugins: &[Plugin], config: &Properties) -> Result<Plugin, 
     })
 }
 
+/// Validates the configuration `given`, whose secrets are not yet resolved. `converters` returns the worker's
+/// converter class for `key`, `value` or `header`. Invalid values are part of the result, and are no error.
 async fn validate_with(
     plugins: &[Plugin],
     providers: &Providers,
@@ -268,6 +270,8 @@ fn hide_secrets(validation: &mut Validation, providers: &Providers, given: &Prop
     }
 }
 
+/// Validates the key, value and header converters, and fills in their defaults and recommended values. `converters`
+/// returns the worker's class for each part, which applies if the connector names none.
 fn check_converters(validation: &mut Validation, plugin: &Plugin, converters: impl Fn(&str) -> String) {
     let version = plugin.version.to_owned();
     set_installed_version(validation, "connector.plugin.version", &version);
@@ -298,6 +302,7 @@ fn check_converters(validation: &mut Validation, plugin: &Plugin, converters: im
             }
         }
 
+        // A connector of release 1.1 or later may give settings to the worker's converter without naming its class.
         if given.is_none()
             && part != "header"
             && crate::Release::of(validation.properties()) >= crate::Release::V1_1

@@ -81,7 +81,8 @@ impl Sender {
     }
 }
 
-/// Sends a request to another worker and returns its response.
+/// Sends a request to another worker and returns its response. `signature` authenticates an internal request, and
+/// `authorization` is the login of a user whose request is forwarded.
 pub(super) async fn send_to_worker(
     worker: &str,
     method: &str,
@@ -130,8 +131,8 @@ pub(super) async fn send_to_worker(
         .unwrap_or_else(|_| Err(Refusal::new(500, "Request timed out")))
 }
 
-/// Returns a function that sends signed internal requests to the leader, with
-/// the protocol and stores of this worker's listener.
+/// Returns a function that sends signed internal requests to the leader, with the protocol and stores of this worker's
+/// listener. `key` returns the current session key. While there is none, a request is sent unsigned.
 pub(crate) fn forwarder(
     access: Access,
     key: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static,

@@ -5,6 +5,8 @@ use service_runtime::metrics::Page;
 
 use super::Service;
 
+/// Returns the metrics page. A finding or a state is a gauge with the constant value 1, whose labels carry the
+/// information.
 pub(super) async fn page(State(service): State<Service>) -> Page {
     let mut page = Page::default();
     for finding in service.herder.findings() {

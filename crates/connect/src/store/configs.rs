@@ -121,7 +121,8 @@ impl Snapshot {
             .extend(self.owners.get(connector).map(|owner| (connector.to_owned(), owner.clone())));
     }
 
-    /// Applies an entry. Unknown entries are assumed to come from a later version, and are skipped.
+    /// Applies an entry, whose `value` is `None` for a tombstone. Unknown entries are assumed to come from a later
+    /// version, and are skipped.
     fn replay(&mut self, key: &str, value: Option<&Json>) {
         self.offset += 1;
         let properties = value.and_then(|value| value["properties"].as_object()).map(|map| {
@@ -179,7 +180,8 @@ impl Snapshot {
         let owner = owner.map(|owner| serde_json::from_value(owner.clone()).unwrap_or(unknown));
         self.owners.extend(owner.map(|owner| (name.to_owned(), owner)));
 
-        // Tasks of an outdated configuration keep their previous owner until they are replaced.
+        // Tasks of an outdated configuration keep their previous owner until they are replaced. `applied` has the
+        // configuration from which the stored tasks were generated, and `apply_owner` gives those tasks the new owner.
         if properties.is_none()
             || self.applied.get(name).is_none_or(|applied| Some(applied) == properties.as_ref())
         {
@@ -188,6 +190,7 @@ impl Snapshot {
 
         match properties {
             Some(properties) => {
+                // `release` is the release of Ottla that created the connector. An entry without one counts as 1.0.
                 let release = value.and_then(|value| Release::parse(value["release"].as_str()?));
                 self.releases.insert(name.to_owned(), release.unwrap_or(Release::V1_0));
                 self.connectors.insert(name.to_owned(), properties);
@@ -275,6 +278,7 @@ fn connector_entry(
 }
 
 impl Change {
+    /// Returns the keys and values that store this change, in the order of writing. A value of `None` is a tombstone.
     fn entries(self) -> Vec<(String, Option<Json>)> {
         match self {
             Self::Deleted(name) => {

@@ -55,6 +55,8 @@ struct StoredStatuses {
 }
 
 impl StoredStatuses {
+    /// Applies an entry of the status topic. A tombstone (`None`) or a status that cannot be parsed removes the stored
+    /// status, and an unknown key is skipped. Remarks are the warnings and findings of a status.
     fn replay(&mut self, key: &str, value: Option<&Json>) {
         if let Some(name) = key.strip_prefix("status-connector-") {
             match value.map(Remarks::parse) {

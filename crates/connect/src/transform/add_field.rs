@@ -89,6 +89,8 @@ struct AddField {
 const PURPOSE: &str = "field insertion";
 
 impl Transform for AddField {
+    /// Sets each field in `names` to the source's value, replacing a field of that name. A null key or value passes
+    /// unchanged.
     fn apply(&mut self, mut record: ConnectRecord, _offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         if self.part.of(&mut record).value.is_null() {
             return Ok(Some(record));

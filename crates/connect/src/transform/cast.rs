@@ -26,6 +26,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     DEFAULTS,
 ];
 
+/// Creates the transform. `spec` is either a list of `field:type` entries, or a single type for the whole key or
+/// value.
 pub(super) fn make(config: &Config, part: Part) -> Result<Box<dyn Transform>> {
     let wrong = |why: String| {
         Error::config(format!(
@@ -201,6 +203,8 @@ fn cast_schema(schema: &Schema, to: &Kind) -> Result<Schema> {
 }
 
 impl Transform for Cast {
+    /// Casts the whole key or value, or else the configured fields. With `self.defaults`, each null field of a struct
+    /// first takes its schema's default. A null key or value passes unchanged.
     fn apply(&mut self, mut record: ConnectRecord, _offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         let part = self.part;
         let data = part.of(&mut record);

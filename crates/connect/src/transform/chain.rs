@@ -269,6 +269,10 @@ fn add_transform_error(validation: &mut Validation, prefix: &str, error: &Error,
 }
 
 /// Validates one transform or predicate: its type, its version, then the other keys by importance and name.
+///
+/// `group` and `what` are the words for its kind in group names and display names. `applied` has the keys that attach
+/// a predicate to a transform. `found` has the class and keys of the configured type, if that type exists. `all` has
+/// the classes to recommend.
 fn check_link(
     validation: &mut Validation,
     prefix: &str,
@@ -292,6 +296,8 @@ fn check_link(
             match (found, &info.given) {
                 (Some((class, _)), _) => info.value = Some(ConfigValue::String(class.to_owned())),
                 (None, Some(class)) => info.errors.push(not_found(class, prefix).to_string()),
+
+                // A missing type has already been reported by the check of the key.
                 (None, None) => {}
             }
         } else if info.name == name("plugin.version") {

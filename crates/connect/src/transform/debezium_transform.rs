@@ -64,6 +64,7 @@ impl DebeziumTransform {
 }
 
 impl Transform for DebeziumTransform {
+    /// Replaces a change event with its row and the field `_cdc`. A tombstone passes unchanged.
     fn apply(&mut self, mut record: ConnectRecord, offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         let event = &record.value.value;
         if event.is_null() {
@@ -71,6 +72,8 @@ impl Transform for DebeziumTransform {
         }
 
         let invalid = || Error::data("the value is not a change event of Debezium for a single row");
+
+        // Debezium's operations are create, snapshot read, update and delete. Iceberg's are insert, update and delete.
         let (operation, row) = match event.field("op").and_then(Value::as_str) {
             Some("c" | "r") => ("I", event.field("after")),
             Some("u") => ("U", event.field("after")),
@@ -82,6 +85,8 @@ impl Transform for DebeziumTransform {
         let (database, table) = source("schema").or(source("db")).zip(source("table")).ok_or_else(invalid)?;
         let time = event.field("ts_ms").and_then(Value::as_i64).ok_or_else(invalid)?;
         let target = self.pattern.replace("{db}", database).replace("{table}", table);
+
+        // The values are in the order of `FIELDS`.
         let metadata = |time| {
             [
                 operation.into(),

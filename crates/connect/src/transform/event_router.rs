@@ -151,7 +151,8 @@ impl EventRouter {
         Ok(Struct::of(schema.into(), values)?.into())
     }
 
-    /// Turns a record into the event that this outbox row holds.
+    /// Turns a record into the event that this outbox row holds. `changed_at` is the change event's `ts_ms`, which
+    /// becomes the timestamp if the row gives none.
     fn event(
         &self,
         mut record: ConnectRecord,
@@ -172,6 +173,7 @@ impl EventRouter {
         record.partition = None;
         record.headers.add("id", column(row, config.string("table.field.event.id"))?);
 
+        // `fields` has the name and data of each field of the envelope. The payload is always the first.
         let mut fields = vec![("payload", self.payload(row)?)];
         let is_strict = config.boolean("table.fields.additional.error.on.missing");
         for additional in

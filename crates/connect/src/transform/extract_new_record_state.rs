@@ -105,8 +105,12 @@ fn delete_handling(config: &Config) -> (Deleted, bool) {
     }
 }
 
+/// Creates the transform. It always applies to the value.
 pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
     let (deleted, tombstones) = delete_handling(config);
+
+    // An entry is `path` or `path:name`. It yields the path into the envelope, and the name of the added field or
+    // header.
     let added = |key: &str| -> Added {
         let prefix = config.string(&format!("{key}.prefix"));
         let parse_entry = |text: &String| {
@@ -127,6 +131,8 @@ pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
         headers.push((vec!["op".to_owned()], "__debezium-operation".to_owned()));
     }
 
+    // `next_field` is the field that the chain's next transform extracts. With `deduplicates`, the source's own
+    // tombstone is dropped after a delete that became one.
     Ok(Box::new(ExtractNewRecordState {
         next_field: config.originals().get(NEXT_FIELD).cloned(),
         deduplicates: deleted == Deleted::Tombstone
@@ -163,9 +169,13 @@ fn find(envelope: &SchemaAndValue, path: &[String]) -> Option<SchemaAndValue> {
 }
 
 impl Transform for ExtractNewRecordState {
+    /// Replaces a change event with its row, or returns `None` to drop the record. In `op`, `d` is a delete, `t` a
+    /// truncation and `m` a logical decoding message.
     fn apply(&mut self, mut record: ConnectRecord, _offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         let last_delete = self.last_delete.take();
         if record.value.value.is_null() {
+            // The source's tombstone is a repetition if the previous record was a delete of the same key that became a
+            // tombstone.
             let is_repeated =
                 last_delete.is_some_and(|(topic, key)| topic == record.topic && key == record.key.value);
             return Ok((self.tombstones && !is_repeated).then_some(record));
@@ -183,7 +193,8 @@ impl Transform for ExtractNewRecordState {
         let row = envelope.value.field(if is_delete { "before" } else { "after" }).unwrap_or(&Value::Null);
 
         // Debezium's transform does not unwrap a schemaless event, so a chain that was written for Debezium extracts
-        // the row in its next transform. Such an event must pass unchanged.
+        // the row in its next transform. Such an event must pass unchanged. The sign is that the field which the next
+        // transform extracts is in the envelope, but not in the row.
         if let (None, Some(name)) = (&envelope.schema, &self.next_field)
             && envelope.value.field(name).is_some()
             && row.field(name).is_none()
@@ -233,6 +244,7 @@ impl ExtractNewRecordState {
 
         match row {
             Value::Struct(row) => {
+                // `last` caches the previous envelope schema with the row schema that was made for it.
                 let known = envelope.schema.as_ref().zip(self.last.as_ref());
                 let schema = match known {
                     Some((schema, (last, made))) if Arc::ptr_eq(schema, last) => made.clone(),

@@ -21,7 +21,8 @@ pub(super) const SYNTAX: ConfigKey = ConfigKey::new(
 pub(super) struct FieldPath(Vec<String>);
 
 impl FieldPath {
-    /// Parses a path.
+    /// Parses a path. `syntax` is the value of `field.syntax.version`: unless that is `V2`, the whole text is one
+    /// name.
     ///
     /// # Errors
     /// An unmatched backtick.
@@ -38,6 +39,7 @@ impl FieldPath {
         loop {
             let (step, after) = match rest.strip_prefix('`') {
                 Some(quoted) => {
+                    // A backtick closes the name only if it is not escaped, and a dot or the end follows.
                     let end = quoted.match_indices('`').map(|(at, _)| at).find(|at| {
                         !quoted[..*at].ends_with('\\')
                             && matches!(quoted.as_bytes().get(at + 1), None | Some(b'.'))

@@ -51,6 +51,8 @@ struct HeaderFrom {
 const PURPOSE: &str = "header_from";
 
 impl Transform for HeaderFrom {
+    /// Copies the configured fields to headers, and with `self.moves` removes them from the key or value. With
+    /// `self.defaults`, a null field takes its schema's default. A null key or value adds no headers.
     fn apply(&mut self, mut record: ConnectRecord, _offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         let data = std::mem::take(self.part.of(&mut record));
         let moved = |name: &str| self.moves && self.fields.iter().any(|(field, _)| field == name);

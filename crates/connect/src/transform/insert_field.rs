@@ -93,6 +93,8 @@ struct InsertField {
 const PURPOSE: &str = "field insertion";
 
 impl Transform for InsertField {
+    /// Inserts the configured fields. `offset` is the Kafka offset of a sink's record, and is `None` in a source. A
+    /// null key or value passes unchanged.
     fn apply(&mut self, mut record: ConnectRecord, offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         let data = std::mem::take(self.part.of(&mut record));
         let value_of = |field: &Field| match &field.content {

@@ -246,6 +246,8 @@ impl<'a> Parser<'a> {
             .map(Condition::Any)
     }
 
+    /// Parses an operand of `&&` or `||`: a negation, a condition in parentheses, a comparison, or a path that must
+    /// exist. `depth` counts the enclosing negations and parentheses. Returns `None` for invalid syntax.
     fn term(&mut self, depth: usize) -> Option<Condition> {
         use Ordering::{Equal, Greater, Less};
         const ORDERS: [(&str, &[Ordering]); 5] = [
@@ -267,6 +269,7 @@ impl<'a> Parser<'a> {
             return self.any(depth + 1).filter(|_| self.take(")"));
         }
 
+        // `source` is the unparsed text from the left operand on.
         let source = self.0;
         let left = self.operand()?;
         if let Some((_, accepted)) = ORDERS.into_iter().find(|(token, _)| self.take(token)) {
@@ -294,6 +297,8 @@ impl<'a> Parser<'a> {
                 ))
             };
             let any = Condition::Any(self.list(",", equals).filter(|_| self.take("]"))?);
+
+            // The words of three letters are `nin` and `NIN`, which mean "not in".
             return Some(if word.len() == 3 { not(any) } else { any });
         }
 

@@ -95,6 +95,8 @@ fn empty(value: &Value) -> Value {
 }
 
 impl Transform for MaskField {
+    /// Masks the configured fields. With `self.defaults`, each null field of a struct first takes its schema's
+    /// default. A null key or value passes unchanged.
     fn apply(&mut self, mut record: ConnectRecord, _offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         let part = self.part;
         let data = part.of(&mut record);

@@ -61,6 +61,8 @@ impl ReplaceField {
 }
 
 impl Transform for ReplaceField {
+    /// Drops and renames fields. With `self.defaults`, a null field of a struct takes its schema's default. A null key
+    /// or value passes unchanged, and so does a map's entry whose key is not a string.
     fn apply(&mut self, mut record: ConnectRecord, _offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         let part = self.part;
         let data = part.of(&mut record);
@@ -80,6 +82,7 @@ impl Transform for ReplaceField {
             return Ok(Some(record));
         };
 
+        // The cache is moved out for this call, because the closure borrows `self`.
         let mut schemas = std::mem::take(&mut self.schemas);
         let made = schemas.of(schema, |schema| {
             let stay = schema.fields().iter().filter(|(name, _)| self.stays(name));

@@ -153,8 +153,11 @@ impl TimestampConverter {
 }
 
 impl Transform for TimestampConverter {
+    /// Converts the configured field, or the whole key or value if `self.field` is empty.
     fn apply(&mut self, mut record: ConnectRecord, _offset: Option<i64>) -> Result<Option<ConnectRecord>> {
         let data = std::mem::take(self.part.of(&mut record));
+
+        // The cache is moved out for a while, because the closures that fill it borrow `self`.
         let mut schemas = std::mem::take(&mut self.schemas);
         let changed = match (data.schema, data.value) {
             (None, value) if self.field.is_empty() || value.is_null() => {

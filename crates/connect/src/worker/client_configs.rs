@@ -113,6 +113,8 @@ fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Re
         "Principal" | "PrincipalConnectorClientConfigOverridePolicy" => {
             !principal.iter().any(|allowed| name.starts_with(allowed))
         }
+
+        // Any other policy, such as `All`, allows every override.
         _ => false,
     });
     if let Some((name, _)) = forbidden {
@@ -126,6 +128,9 @@ fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Re
         Security::check_untrusted(name, value)
             .map_err(|error| Error::config(format!("{}override.{error}", client.name())))?;
     }
+
+    // A login that the client's protocol does not use is refused, because the client would silently run with the
+    // worker's permissions.
     if let Some((_, error)) = ignored_login(worker, connector, client) {
         return Err(error);
     }

@@ -35,6 +35,7 @@ pub(crate) fn start_connector(
     offsets: Arc<dyn OffsetStore>,
     on_event: impl Fn(ConnectorEvent) + Send + 'static,
 ) -> (RunningConnector, impl Future<Output = Result<()>> + Send + 'static) {
+    // Nothing is sent on this channel. Dropping the `RunningConnector` closes it, which stops the connector.
     let (end, mut ended) = watch::channel(());
     let connector = name.to_owned();
     let mut isolated = Isolated::start(name, deadline(&properties), move |watchdog| async move {
@@ -68,6 +69,8 @@ pub(crate) fn start_connector(
                 Err(error) if error.is_retriable() => {
                     on_event(ConnectorEvent::Retrying(error.within("cannot generate the task configs")));
                     tries += 1;
+
+                    // The delay doubles from 1 second up to 32 seconds.
                     Some(std::time::Duration::from_millis(500 << tries.min(6)))
                 }
                 Err(error) => {

@@ -98,7 +98,8 @@ impl ErrorHandler {
         self.tolerate
     }
 
-    /// Skips a record. `letter` has its serialized key, value and headers for the dead letter queue.
+    /// Skips a record. `origin` is the partition and offset of a sink's record. `letter` has the record's serialized
+    /// key, value and headers for the dead letter queue.
     ///
     /// # Errors
     /// `error` itself if errors are not tolerated, or the error of the write to the dead letter queue.
@@ -130,6 +131,8 @@ impl ErrorHandler {
         TaskMetrics::add(&metrics.records_skipped, 1);
         self.warnings.skipped(self.dead_letters.as_ref().map(|queue| queue.topic.as_str()), &error);
         let skipped = metrics.records_skipped.load(std::sync::atomic::Ordering::Relaxed);
+
+        // Logging only at powers of two keeps the log short.
         if !self.log && skipped.is_power_of_two() {
             tracing::warn!(task = %self.task, stage = stage.name(), skipped, "records are skipped; errors.log.enable=true logs each cause");
         }

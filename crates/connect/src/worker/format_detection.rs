@@ -99,6 +99,7 @@ impl FormatDetection {
             Part::Value => self.value.as_mut(),
         };
         let (Some(formats), Some(bytes)) = (formats, bytes) else {
+            // If the configured `JsonConverter` fails, the record's schema header stands in for the missing envelope.
             let result = configured.read_with_headers(&record.topic, bytes, &record.headers);
             if result.is_err()
                 && self.json_parts.contains(&part)
@@ -118,10 +119,14 @@ impl FormatDetection {
         {
             if reference.describes(bytes) {
                 let schema = self.schemas.get(reference.hash).await?;
+
+                // SQL views had no types before release 1.2, so an older sink keeps reading them as plain JSON.
                 if self.reads_types_of_views || schema.name.as_deref() != Some(VIEW_SCHEMA_NAME) {
                     match reference.read(schema, bytes) {
                         Ok(data) => return Ok(data),
                         Err(error) => {
+                            // The record falls through to the detection below. With `strict=true`, `lossy` fails it
+                            // instead.
                             self.warnings.lossy(&subject(), error, "it is read without its schema")?
                         }
                     }

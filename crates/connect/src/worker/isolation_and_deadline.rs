@@ -77,8 +77,9 @@ pub(super) struct Isolated {
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Isolated {
-    /// Starts a thread for the connector `name`, which runs the future that `main` returns. If the connector is
-    /// suspended, no thread starts and the result is an error.
+    /// Starts a thread for the connector `name`, which runs the future that `main` returns. `deadline` limits each
+    /// call that the watchdog observes. If the process's supervisor has suspended the connector, that is, has marked
+    /// it as work that must not run, no thread starts and the result is an error.
     pub(super) fn start<F: Future<Output = Result<()>>>(
         name: &str,
         deadline: Duration,
@@ -99,6 +100,9 @@ impl Isolated {
             .name(name.chars().filter(|letter| !letter.is_control()).take(15).collect());
         let started = thread.spawn(move || {
             WATCHDOG_STATE.with(|watchdog| *watchdog.borrow_mut() = Some(thread_state.clone()));
+
+            // `suspension::enter` tells the supervisor that the calling thread runs this connector. The runtime's
+            // helper threads do so too.
             suspension::enter(&work);
             let helper_state = thread_state.clone();
             let runtime = tokio::runtime::Builder::new_current_thread()

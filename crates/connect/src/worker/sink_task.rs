@@ -146,6 +146,8 @@ pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
     let sink_state = Arc::new(Mutex::new(sink_state));
     consumer.on_rebalance(Listener(sink_state.clone()))?;
     let result = work(&mut consumer, &sink_state, interval).await;
+
+    // An abandoned task has been given up by its watchdog, and must not write or commit anything more.
     if watchdog.is_abandoned() {
         return result;
     }
@@ -211,9 +213,14 @@ async fn grace_period_elapsed(wanted: &mut watch::Receiver<TargetState>) {
     tokio::time::sleep(PUT_GRACE_PERIOD).await;
 }
 
-/// Polls, converts, puts and commits until the task is asked to stop.
+/// Polls, converts, puts and commits until the task is asked to stop. `interval` is the time between offset commits.
+///
+/// The permit has the ACLs and quotas of the connector's owner. While the lease is held, the task is certain to run on
+/// no other worker.
 async fn work(consumer: &mut Consumer, sink_state: &Arc<Mutex<SinkState>>, interval: Duration) -> Result<()> {
     let mut wanted = sink_state.lock().await.task.wanted.clone();
+
+    // `shown` is the last reported state, and `held` says whether the previous turn paused all partitions.
     let (mut commit_at, mut shown) = (Instant::now() + interval, None);
     let mut retry: Option<PutRetry> = None;
     let mut held = false;
@@ -287,6 +294,7 @@ async fn work(consumer: &mut Consumer, sink_state: &Arc<Mutex<SinkState>>, inter
         sink_state.check_destinations().await?;
         let is_commit_requested = sink_state.apply_requests(consumer)?;
         if is_commit_requested || Instant::now() >= commit_at {
+            // `None` commits all partitions.
             sink_state.commit(consumer, None).await?;
             commit_at = Instant::now() + interval;
         }
@@ -349,6 +357,7 @@ impl SinkState {
 
             match self.transform(&record, &raw_headers).await {
                 Ok(Some(converted)) => {
+                    // The consumed record is kept only if it may be needed as a dead letter.
                     let original = self.task.errors.tolerates().then(|| Arc::new(record));
                     self.batch.push(SinkRecord {
                         record: converted,
@@ -374,6 +383,8 @@ impl SinkState {
         }
 
         self.read.extend(last);
+
+        // A record that a transform drops counts as handled, so it shows that the task does not reject everything.
         if has_filtered {
             self.task.setup.health.accept();
         }
@@ -381,6 +392,8 @@ impl SinkState {
         self.task.check_memory(batch + self.sink.kept_bytes())
     }
 
+    /// Deserializes a consumed record and applies the transforms. `raw_headers` are the headers that the sink may see.
+    /// Returns `None` if a transform drops the record, and an error together with the stage that failed.
     async fn transform(
         &mut self,
         record: &ConsumerRecord,
@@ -418,7 +431,8 @@ impl SinkState {
         task.chain.apply(converted, Some(record.offset.0)).map_err(|error| (Stage::Transformation, error))
     }
 
-    /// Passes the batch to the sink. After a retriable error, returns the retry state.
+    /// Passes the batch to the sink. `retry` is the state from the previous attempt with this batch, if that failed.
+    /// After a retriable error, returns the new retry state, and after success `None`.
     async fn put(&mut self, retry: Option<PutRetry>) -> Result<Option<PutRetry>> {
         self.check_copies().await?;
         let offered = self.batch.len() as u64;
@@ -428,6 +442,7 @@ impl SinkState {
 
         let error = match result {
             Ok(()) => {
+                // The task counts as accepting records unless the sink rejected all of this batch.
                 if offered > self.task.setup.health.rejected() - rejected_before {
                     self.task.setup.health.accept();
                 }
@@ -499,6 +514,8 @@ impl SinkState {
             .collect();
 
         self.has_failed_flush = false;
+
+        // An abandoned task has been given up by its watchdog, and must not write anything.
         if taken.is_empty() || self.task.watchdog.is_abandoned() {
             return Ok(());
         }
@@ -528,9 +545,14 @@ impl SinkState {
             .iter()
             .map(|(partition, offset)| {
                 let mut offset = positions::to_commit(*offset, consumed.get(partition));
+
+                // The metadata marks an offset as the task's own. A partition that a user has moved ahead stays
+                // unmarked until the destination has records of it.
                 if self.skipped_ahead.contains(partition) {
                     offset.metadata.clear();
                 }
+
+                // `mark` adds when the sink began with the partition, for the warning about missed tombstones.
                 (partition.clone(), self.tombstones.mark(partition, offset))
             })
             .collect();

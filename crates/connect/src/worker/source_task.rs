@@ -133,6 +133,8 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
 
     let result = source.work(source.context.clone()).await;
     let watchdog = source.task.watchdog.clone();
+
+    // An abandoned task has been given up by its watchdog, and must not write or commit anything more.
     if watchdog.is_abandoned() {
         return result;
     }
@@ -141,6 +143,8 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
     let graceful = source.task.setup.worker.values().millis("task.shutdown.graceful.timeout.ms");
     let ending = async {
         if source.producer.is_transactional() && (result.is_err() || source.is_between_offsets) {
+            // `false` aborts the transaction: either the task has failed, or its last record had no offset from which
+            // the source could resume.
             source.producer.end(false).await
         } else {
             source.producer.flush().await;
@@ -150,6 +154,8 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
     };
     let ended = tokio::time::timeout(graceful, ending).await;
     watchdog.call("stop", source.source.stop()).await;
+
+    // A timeout of the last commit is no failure of the task.
     result.and(ended.unwrap_or(Ok(())))
 }
 
@@ -183,6 +189,9 @@ impl Source {
         .await?;
 
         let cluster = self.producer.cluster().clone();
+
+        // `shown` is the last reported state. `deleted_topic` completes once a table's topic is found deleted, for
+        // which the producer would wait forever.
         let vanished = self.tables.vanished.clone();
         let mut shown = None;
         loop {
@@ -196,6 +205,9 @@ impl Source {
                 TargetState::Stop => return Ok(()),
                 TargetState::Pause => {
                     self.producer.flush().await;
+
+                    // Between offsets, the last record had no offset from which the source could resume, so nothing is
+                    // committed.
                     if !self.is_between_offsets {
                         self.commit().await?;
                     }
@@ -209,6 +221,9 @@ impl Source {
                     },
                     Some(time) => {
                         tokio::time::sleep(time.min(THROTTLE_CHECK_INTERVAL)).await;
+
+                        // While the owner's quota throttles the task, `settle` still handles failed sends and commits
+                        // when that is due.
                         self.settle().await?;
                         self.report_progress(None);
                     }
@@ -247,6 +262,7 @@ impl Source {
             self.task.state(State::Running);
         }
 
+        // The reports are what the source has told its context during the poll, besides returning records.
         let reports = self.context.take_reports();
         // Tables are declared first, because their topics and descriptions must exist before their records are sent.
         if reports.is_loading != self.tables.is_loading() {
@@ -294,6 +310,7 @@ impl Source {
             Box::pin(self.repair(step)).await?;
         }
         if !reports.offsets.is_empty() {
+            // The source has advanced its offsets without records. They are committed at once, by `settle` below.
             self.submitted.advance(reports.offsets);
             (self.is_between_offsets, self.commit_at) = (false, Instant::now());
         }
@@ -362,7 +379,8 @@ impl Source {
         self.task.errors.skip(Stage::KafkaProduce, error, None, || record, &self.task.metrics).await
     }
 
-    /// Sends a record without waiting for its acknowledgement.
+    /// Sends a record without waiting for its acknowledgement. `pending` counts the unfinished records of this poll. A
+    /// record is done once it is written, dropped or skipped, and only then can its offset be committed.
     async fn send(&mut self, record: SourceRecord, pending: &Pending) -> Result<()> {
         let SourceRecord { record, source_partition, source_offset } = record;
         let listener =
@@ -400,6 +418,8 @@ impl Source {
                 (Err(error), _) => send_failures.record_failure(error),
             });
 
+        // An error here means that the producer refused the record at once. Errors of the delivery go to the callback
+        // above.
         let Err(error) = sent.await else {
             self.sent += 1;
             return Ok(());
@@ -561,12 +581,15 @@ impl Source {
             return Ok(());
         }
         if offsets.is_empty() {
+            // `end(true)` commits the open transaction, if there is one.
             return self.producer.end(true).await;
         }
 
         let (id, store) = (&self.task.setup.id, &self.task.setup.offsets);
         let changes =
             offsets.iter().map(|(partition, offset)| (partition.clone(), Some(offset.clone()))).collect();
+
+        // Atomic offsets are written in the same transaction as their records. Otherwise they are stored afterwards.
         if self.has_atomic_offsets {
             for record in store.records(&id.connector, changes) {
                 self.producer.send(record).await?;

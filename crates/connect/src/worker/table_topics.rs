@@ -107,7 +107,8 @@ impl TableTopics {
         Ok(())
     }
 
-    /// Prepares the topics of new and changed tables, and stores their descriptions.
+    /// Prepares the topics of new and changed tables, and stores their descriptions. `creation` has the connector's
+    /// `topic.creation.*` rules, if any apply.
     pub(super) async fn declare(
         &mut self,
         tables: Vec<CapturedTable>,
@@ -139,6 +140,7 @@ impl TableTopics {
             if is_first {
                 is_created = create(&table.topic, task, &admin, creation.as_deref_mut()).await?;
                 if table.key.is_some() && !is_created && has_records(&table.topic, &admin).await? {
+                    // The source is told that the topic has records from earlier.
                     context.note_records(table.topic.clone());
                 }
                 new_topics.push(table.topic.clone());
@@ -148,6 +150,8 @@ impl TableTopics {
                 compact(&table.topic, is_created, task, &admin).await?;
             }
             self.describe(&table, task, cluster).await?;
+
+            // With `false`, the lookup only waits for the topic's metadata, and never creates the topic.
             let found = cluster.topic(&table.topic, false, Instant::now() + METADATA_DELAY_MAX).await?;
             if is_first {
                 context.topic_states().insert(table.topic.clone(), TopicState::Present(found.id.to_string()));
@@ -172,6 +176,7 @@ impl TableTopics {
             return Ok(());
         }
 
+        // With `false`, the lookup only waits for the topic's metadata, and never creates the topic.
         let topic = cluster.topic(&table.topic, false, Instant::now() + METADATA_DELAY_MAX).await?;
         let mut row = Vec::new();
         json::write_schema(&mut row, &table.row)?;

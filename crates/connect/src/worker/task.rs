@@ -152,6 +152,8 @@ pub(crate) fn deadline(connector: &Properties) -> Duration {
 }
 
 impl Task {
+    /// Parses a task's configuration, checks its key files and its owner's permissions, and creates its converters,
+    /// transforms and error handler. `wanted` has the target state that the herder sets.
     async fn new(
         setup: TaskSetup,
         wanted: watch::Receiver<TargetState>,

@@ -211,6 +211,8 @@ impl TaskHealth {
         let new =
             |code, cause: &str| Finding::new(Subject::new(Kind::Connector, connector), code, redact(cause));
         let mut state = self.0.lock();
+
+        // Once the findings have been read, the next rejected record replaces the stored example of a rejection.
         state.wants_rejection = true;
         if state.is_paused {
             return Vec::new();
@@ -234,6 +236,8 @@ impl TaskHealth {
         }
         all.extend(state.notice_finding(&new, warnings, now_ms));
 
+        // For a limited time, the warnings inherited from the task's last status are shown too, unless this task has
+        // its own finding with the same code.
         if state.inherited_period.observe(1, now_ms).is_some() {
             let own = Vec::from_iter(all.iter().map(|finding| finding.code));
             all.extend(state.inherited.iter().filter(|finding| !own.contains(&finding.code)).cloned());

@@ -11,8 +11,8 @@ use formats::regex::Regex;
 use crate::config::Properties;
 use crate::error::{Error, Result};
 
-/// Creates a topic unless it exists. If the cluster has too few brokers for the replication factor, its
-/// default is used.
+/// Creates a topic unless it exists. If the cluster has too few brokers for the replication factor, its default is
+/// used. A partition count or replication factor of -1 asks for the cluster's default.
 pub(crate) async fn make(
     admin: &Admin,
     topic: &str,
@@ -32,6 +32,7 @@ pub(crate) async fn make(
         ..NewTopic::new(topic)
     };
     let create = async |factor| {
+        // `false` creates the topic, instead of only validating the request.
         let made = admin.create_topics(&[new(factor)], false).await?;
         made.into_iter().next().unwrap_or(Err(client::Error::Closed)).map(drop)
     };
@@ -98,6 +99,8 @@ impl TopicCreation {
 }
 
 impl Group {
+    /// Parses the keys under `topic.creation.<name>.`. A key that is not one of the group's own is a topic config. The
+    /// partition count and replication factor stay -1, for the cluster's default, unless they are set.
     fn parse(properties: &Properties, name: &str) -> Result<Self> {
         let prefix = format!("topic.creation.{name}.");
         let own =

@@ -41,6 +41,8 @@ pub(super) fn write_readable(json: &mut Vec<u8>, schema: Option<&Schema>, value:
                 json.push(end);
             }
         }
+
+        // Other dates and times are written as ISO 8601 text. A value that has no such form is left to the caller.
         _ => {
             let Some(text) = iso_8601(schema, value) else { return false };
             json.push(b'"');

@@ -7,7 +7,8 @@ use super::{Encoding, logical};
 use crate::data::{Decimal, Kind, Logical, Map, SchemaRef, Struct, Value};
 use crate::error::{Error, Result};
 
-/// Converts a schemaless value to the schema's type.
+/// Converts a schemaless value to the schema's type. With `encoding.defaults`, a null becomes the schema's default.
+/// With `encoding.text`, the readable forms of `logical.format=text` are accepted too.
 pub(super) fn typed(schema: &SchemaRef, json: Value, encoding: Encoding) -> Result<Value> {
     if json.is_null() {
         return match &schema.default {

@@ -21,6 +21,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
+    /// Appends a value to `json`. `schema` is `None` for a schemaless value.
     pub(super) fn value(self, json: &mut Vec<u8>, schema: Option<&Schema>, value: &Value) -> Result<()> {
         if self.text && super::logical::write_readable(json, schema, value) {
             return Ok(());
@@ -41,6 +42,9 @@ impl Writer {
             Value::Float64(value) => write!(json, "\"{}\"", java_float(*value)),
             Value::String(text) => return string(json, text),
             Value::Bytes(bytes) => return base64_string(json, bytes),
+
+            // A decimal is a JSON number if that is configured, if it has no schema, or if it stands for an unsigned
+            // integer. Any other decimal is the Base64 of its unscaled value.
             Value::Decimal(value)
                 if self.numeric || schema.is_none_or(|schema| schema.parameters.contains_key(UNSIGNED)) =>
             {

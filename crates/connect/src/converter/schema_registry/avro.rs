@@ -57,6 +57,7 @@ impl Definer {
         if schema.optional { json!(["null", node]) } else { node }
     }
 
+    /// Returns the Avro type of a schema's non-null values, without the union that makes a type optional.
     fn required(&mut self, schema: &Schema) -> Json {
         let mut node = match (schema.logical(), &schema.kind) {
             (Some(Logical::Decimal(scale)), _) => {
@@ -83,6 +84,8 @@ impl Definer {
             (_, Kind::Map(key, value)) if key.kind == Kind::String && !key.optional => {
                 json!({"type": "map", "values": self.nullable(value)})
             }
+
+            // Avro's maps have only string keys, so any other map becomes an array of key-value records.
             (_, Kind::Map(key, value)) => {
                 let entry = Schema::structure([("key", key.clone()), ("value", value.clone())]);
                 json!({"type": "array", "items": self.record(&entry, NAMESPACE, ".MapEntry")})
@@ -190,6 +193,9 @@ impl<'a> Named<'a> {
         self.by_name.extend(name.map(|name| (name, node)));
     }
 
+    /// Returns the Connect schema of the Avro type `node`, whose type in the codec is `kind`. `enclosing` is the
+    /// namespace in which its names are resolved. `optional` says that the node is a branch of a union, and so may be
+    /// null.
     fn describe(&self, node: &Json, enclosing: &str, kind: &SqlType, optional: bool) -> Schema {
         // An array is a union. With a single branch besides null, it is an optional value.
         if let Json::Array(all) = node {
@@ -213,6 +219,9 @@ impl<'a> Named<'a> {
 
         let mut schema = schema_for(kind, &|child, kind| {
             let inner = |node| self.describe(node, namespace, kind, false);
+
+            // A map may be an array of named records, whose two fields are the key and the value. `entry` is that
+            // record's definition, or `None` for an Avro map, whose keys are strings.
             let entry = name_of(&node["items"], namespace).and_then(|name| self.by_name.get(&name));
             match (child, entry) {
                 (Child::Item, _) => inner(&node["items"]),
@@ -228,6 +237,8 @@ impl<'a> Named<'a> {
         });
 
         schema.optional = optional || node.is_null();
+
+        // A name in the converter's own namespace was generated, and so does not become the schema's name.
         schema.name = schema.name.or(name.filter(|name| !name.starts_with(NAMESPACE)));
         if node.get("type").unwrap_or(node) == "float" {
             schema.kind = Kind::Float32;

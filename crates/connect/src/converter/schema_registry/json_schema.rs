@@ -86,7 +86,9 @@ impl<'a> Walker<'a> {
         self.types.of_json(schema, format)
     }
 
-    /// Returns the schema of a node before [`Types::of_json`] is applied, together with the node's `format`.
+    /// Returns the schema of a node before [`Types::of_json`] is applied, together with the node's `format`. `root` is
+    /// the document in which a local `$ref` is resolved, and `kind` is the node's type in the codec. `optional` makes
+    /// the schema optional, whatever the node says.
     fn plain(
         &self,
         node: &'a Json,
@@ -107,6 +109,8 @@ impl<'a> Walker<'a> {
             .flatten()
             .filter(|choice| choice["type"] != "null")
             .collect();
+
+        // A choice with a single alternative besides null is an optional value.
         if let [choice] = choices[..] {
             return self.plain(choice, root, kind, true);
         }
@@ -117,6 +121,9 @@ impl<'a> Walker<'a> {
             Child::Value => self.walk(&node["additionalProperties"], root, kind, false),
             Child::Field(_, name) => {
                 let property = &node["properties"][name];
+
+                // A property with `connect.index` was written by a Connect converter, so its own type says whether it
+                // is optional.
                 let is_required = property.get("connect.index").is_some()
                     || node["required"]
                         .as_array()

@@ -63,7 +63,8 @@ impl Definer {
     }
 
     /// Returns the Protobuf type of a value that is not repeated, and adds the imports and nested messages that the
-    /// type needs.
+    /// type needs. `parent` is the struct that has the field, and `nested` has the texts of its nested messages by
+    /// name.
     fn single(&mut self, schema: &Schema, parent: &Schema, nested: &mut Nested) -> Result<String> {
         if let Some(logical) = schema.logical() {
             let name = match logical {

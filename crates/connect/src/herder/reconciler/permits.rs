@@ -20,7 +20,9 @@ pub(super) struct Clearance {
 }
 
 impl Permits {
-    /// Keeps the permits of these connectors, and returns the clearance of each that has an owner.
+    /// Keeps the permits of these connectors, and returns the clearance of each that has an owner. A permit tracks
+    /// whether the owner's ACLs allow what the configuration needs. A clearance has the owner, and the reason for
+    /// pausing if they do not.
     pub(super) async fn update(
         &mut self,
         herder: &Herder,

@@ -67,8 +67,8 @@ fn differences(stored: &BTreeMap<TaskId, Remarks>, current: &BTreeMap<TaskId, Re
 }
 
 impl Statuses {
-    /// Creates the store, with the warnings that the status topic has. `open` opens that topic, and creates it if it
-    /// is missing.
+    /// Creates the store, with the warnings that the status topic has. `has_topic` says whether that topic exists.
+    /// `open` opens the topic, creating it if it is missing, and passes its entries to the given callback.
     pub(crate) async fn of_lone_worker<F>(
         has_topic: bool,
         open: impl Fn(Replay) -> F + Send + Sync + 'static,
@@ -95,12 +95,16 @@ impl Statuses {
                 let written = async {
                     let topic = match &mut topic {
                         Some(topic) => topic,
+
+                        // The topic did not exist at the start, so there is nothing to replay.
                         none => none.insert(open(Arc::new(|_, _| ())).await?),
                     };
                     topic.append(differences(&stored, &current)).await
                 };
                 match written.await {
                     Ok(()) => stored = current,
+
+                    // The store has been dropped, so the write is not retried.
                     Err(_) if changed.has_changed().is_err() => return,
                     Err(error) => {
                         tracing::warn!(%error, "the warnings of tasks cannot be stored");

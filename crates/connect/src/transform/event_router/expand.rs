@@ -15,6 +15,8 @@ pub(super) fn expand(text: &str, name: &str, keeps_nulls: bool) -> Result<Schema
     Ok(SchemaAndValue::new(schema.clone(), typed(json, &schema)?))
 }
 
+/// Infers the schema of a JSON value, or returns `None` if its type is unknown, as for a null or an empty array.
+/// `name` is the value's dotted path, which names a struct. With `keeps_nulls`, a null counts as optional bytes.
 fn schema_of(json: &Value, name: &str, keeps_nulls: bool) -> Result<Option<SchemaRef>> {
     let schema = match json {
         Value::Null if keeps_nulls => Schema::bytes(),

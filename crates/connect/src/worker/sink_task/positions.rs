@@ -54,7 +54,8 @@ impl SinkState {
             consumer.seek_to_beginning(&new)?;
         }
 
-        // An offset that the task did not commit may point at a transaction marker that has expired.
+        // An offset that the task did not commit may point at a transaction marker that has expired. If only that one
+        // offset is gone, `resume_at` moves on to the start of the log. Otherwise it keeps the stored offset.
         let foreign =
             |partition: &TopicPartition| committed.get(partition)?.as_ref().filter(|stored| !is_own(stored));
         let unmarked: Vec<_> =

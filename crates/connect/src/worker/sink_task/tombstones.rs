@@ -97,6 +97,9 @@ impl SinkState {
             let positions = [&self.read, &self.taken, &self.committed];
             let next =
                 positions.into_iter().find_map(|offsets| offsets.get(&partition)).copied().unwrap_or(0);
+
+            // Tombstones from before the sink began with the partition do not matter, because the sink never had their
+            // rows. A `next` offset of 0 means that it begins now, and a time of 0 that the beginning is unknown.
             let began_at_ms = match self.tombstones.began_at_ms.get(&partition) {
                 _ if next == 0 => now_ms(),
                 Some(known) => *known,

@@ -52,6 +52,8 @@ impl SinkState {
 
             let Some(stored) = &stored else { continue };
             let key = OffsetMap::from_iter([("sink_topic".to_owned(), topic.into())]);
+
+            // `check_not_restored` fails if `ottla restore` has marked the stored entry.
             match check_not_restored(stored.get(&key))?.as_ref().and_then(stored_identity) {
                 Some(earlier) if earlier.is_same_log(&identity) => {}
                 Some(earlier) => {

@@ -120,6 +120,9 @@ impl<'a> Scan<'a> {
 }
 
 impl Source {
+    /// Takes one step of a repair, after committing all that was sent. A probe finds out whether the topic has ever
+    /// had a record, a mark notes its end offsets, and a sweep deletes the keys whose last record lies before the
+    /// mark.
     pub(super) async fn repair(&mut self, step: RepairStep) -> Result<()> {
         self.flush_and_commit().await?;
         match step {
@@ -134,6 +137,7 @@ impl Source {
                 let mark =
                     mark.ok_or_else(|| Error::fatal("the source has asked for a sweep without a mark"))?;
                 let outcome = match self.sweep(&sweep, &mark.ranges).await {
+                    // Retention may have deleted the last record of a stale key, which the sweep then cannot find.
                     Ok(count) if self.has_expired_records(&sweep.topic).await? => {
                         SweepOutcome::Partial(count)
                     }
@@ -231,7 +235,8 @@ impl Source {
         Ok(())
     }
 
-    /// Deletes the keys that the snapshot lacks, and returns their number.
+    /// Deletes the keys that the snapshot lacks, and returns their number. `mark` has each partition's offsets at the
+    /// time of the mark.
     async fn sweep(&mut self, sweep: &Sweep, mark: &Ranges) -> std::result::Result<u64, Stop> {
         self.check_sweep(sweep)?;
         let mut own = OwnRecords { events: StoredEvents::of(&self.task)?, key_kinds: Vec::new() };
@@ -247,6 +252,8 @@ impl Source {
         let mark_of = |partition: &TopicPartition| mark.get(partition).map_or(0, |range| range.end);
         let mut keys = StaleKeys::new(KEYS_MAX);
         let mut deleted = 0;
+
+        // To bound the memory, each pass over the topic handles only a share of the keys.
         while keys.begin_pass() {
             // The records after the mark are the snapshot, so their keys are live.
             let mut rows = 0;
@@ -283,7 +290,8 @@ impl Source {
         Ok(deleted)
     }
 
-    /// Deletes the keys of the records at these offsets, by their stored bytes and in their own partition.
+    /// Deletes the keys of the records at these sorted offsets, by their stored bytes and in their own partition.
+    /// Returns the number of deleted keys.
     async fn delete(
         &mut self,
         consumer: &mut Consumer,
@@ -297,6 +305,9 @@ impl Source {
         let mut deleted = 0;
         while let Some(records) = scan.next(self).await? {
             for record in records.iter().filter(|record| offsets.binary_search(&record.offset.0).is_ok()) {
+                // A change event gets a delete event, and a tombstone if the source writes those. A stored delete
+                // event lacks at most its tombstone. A row that a transform has unwrapped is deleted by a tombstone
+                // alone.
                 let (event, has_tombstone) = match own.read(record)? {
                     Stored::Event(event) => (Some(event), sweep.has_tombstones),
                     Stored::Delete if !sweep.has_tombstones => continue,

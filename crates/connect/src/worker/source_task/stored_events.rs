@@ -204,6 +204,9 @@ fn read_registered(registry: &RegistryClient, value: &Bytes, now_ms: i64) -> Res
     let Ok((event, kind)) = codec.read_record(written.payload.clone()) else { return Ok(Stored::Foreign) };
     let (Value::Struct(values), SqlType::Struct(fields)) = (&event, &kind) else { return Ok(Stored::Row) };
     let field = |wanted: &str| values.get(fields.iter().position(|field| field.name == wanted)?);
+
+    // A value without the fields `before`, `after`, `op` and `source` is no change event. `row` is the field `after`,
+    // which is null in a delete event.
     let [Some(_), Some(row), Some(_), Some(_)] = EVENT_FIELDS.map(field) else { return Ok(Stored::Row) };
     if row.is_null() {
         return Ok(Stored::Delete);
