@@ -115,6 +115,8 @@ impl RegistryClient {
                 .map_or("", |value| value.trim())
         };
 
+        // Without TLS settings or a proxy, no HTTP client of its own is built. The pair of empty strings means no
+        // proxy login.
         let (has_tls, tls) = (!tls.is_empty(), net::http::Settings::new(tls));
         let client = match get("proxy.host") {
             "" => has_tls

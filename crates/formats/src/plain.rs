@@ -124,6 +124,8 @@ impl RecordType {
         };
         let plain = |unions| {
             let value = avro_plain::parse(raw, schema, &codec.names, unions, 0)?;
+
+            // `PREFIX` leaves room for the magic byte and the schema id, which are cut off again at the end.
             let mut out = vec![0; PREFIX];
             avro::write(&mut out, &value, schema, &codec.names)?;
             avro::remove_length(out.into(), schema)

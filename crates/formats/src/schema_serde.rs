@@ -147,9 +147,13 @@ pub(crate) fn check_lossless(text: &str, kind: &SqlType) -> Result<(), CodecErro
             return items.iter().try_for_each(|item| check_lossless(item.get(), inner));
         }
         SqlType::Integer | SqlType::Bigint => text == "null" || bare.trim().parse::<i64>().is_ok(),
+
+        // A number that is invalid or too large passes this check, which is only about dropped digits.
         SqlType::Decimal { precision, scale } => bare.trim().parse::<Decimal>().ok().is_none_or(|number| {
             number.fitted(*precision, *scale).is_none_or(|fitted| fitted.minus(&number).unscaled == 0.into())
         }),
+
+        // Digits below the millisecond must be zeros.
         SqlType::Time | SqlType::Timestamp => bare.split_once('.').is_none_or(|(_, fraction)| {
             fraction.bytes().take_while(u8::is_ascii_digit).skip(3).all(|digit| digit == b'0')
         }),

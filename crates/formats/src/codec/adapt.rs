@@ -69,7 +69,8 @@ pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, Codec
         return Ok(value.clone());
     }
 
-    // A time in microseconds or nanoseconds is converted to or from milliseconds.
+    // A time in microseconds or nanoseconds is converted to or from milliseconds. Dropping a fraction of a millisecond
+    // is noted as a loss, and is no error.
     if let (Some(units), Value::Bigint(time)) = (units_per_milli(from), value) {
         Loss::Fraction.note_if(matches!(to, SqlType::Timestamp | SqlType::Time) && time % units != 0);
         return match to {
@@ -95,6 +96,8 @@ pub fn adapt(value: &Value, from: &SqlType, to: &SqlType) -> Result<Value, Codec
                 let exact = own.iter().position(|own| own.name == wanted.name);
                 let found =
                     exact.or_else(|| own.iter().position(|own| own.name.eq_ignore_ascii_case(&wanted.name)));
+
+                // A wanted field that the value lacks becomes null.
                 found.map_or(Ok(Value::Null), |index| adapt(&values[index], &own[index].kind, &wanted.kind))
             };
             wanted.iter().map(field).collect::<Result<Vec<_>, _>>().map(|all| Value::Struct(all.into()))

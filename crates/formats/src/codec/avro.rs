@@ -105,6 +105,8 @@ fn expand(schema: &Schema, names: &Names, expansion: &mut Expansion) -> Result<S
     })
 }
 
+/// Returns the SQL type of one Avro type. `infer` returns the types of its parts. A type without a counterpart in SQL,
+/// including a decimal of more than 1000 digits, becomes `SqlType::Named`.
 fn sql_type(
     schema: &Schema,
     names: &Names,
@@ -136,6 +138,9 @@ fn sql_type(
         Schema::Union(union) => {
             let branch = |variant| Ok(Field { name: branch_name(variant), kind: infer(variant)? });
             let mut fields = branches(union).map(branch).collect::<Result<Vec<_>, SchemaError>>()?;
+
+            // `branches` leaves out null. A single other branch is a nullable value, and several become a struct with
+            // a field for each.
             if fields.len() == 1 { fields.remove(0).kind } else { SqlType::Struct(fields.into()) }
         }
         Schema::Record(record) => {
@@ -237,6 +242,8 @@ pub fn read(bytes: &mut Bytes, schema: &Schema, names: &Names) -> Result<Value, 
     read_nested(bytes, schema, names, 0, &budget)
 }
 
+/// Decodes one value. `names` has the named types that references resolve to. `depth` is the current nesting, and
+/// `budget` the number of values that the record may still have.
 fn read_nested(
     bytes: &mut Bytes,
     schema: &Schema,
@@ -289,6 +296,8 @@ fn read_nested(
         Schema::Date => Value::Date(take_long(bytes)? as i32),
         Schema::TimeMillis => Value::Time(take_long(bytes)? as i32),
         Schema::TimestampMillis | Schema::LocalTimestampMillis => Value::Timestamp(take_long(bytes)?),
+
+        // An array of key-value records is a map whose keys are not strings.
         Schema::Array(array) => match entry(&array.items, names) {
             Some((key, value)) => Value::Map(
                 take_blocks(bytes, |bytes| Ok((read(bytes, key, names)?, read(bytes, value, names)?)))?
@@ -348,6 +357,9 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
             put_varlong(out, index as i64);
             write(out, value, branch, names)?;
         }
+
+        // The union has at most one branch besides null, or the value is null. So the value's nullness selects the
+        // branch.
         (Schema::Union(union), value) => {
             let fits = |variant: &Schema| matches!(variant, Schema::Null) == value.is_null();
             let index = union.variants().iter().position(fits).ok_or("a null where none is allowed")?;
@@ -374,6 +386,7 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
             match &decimal.inner {
                 apache_avro::schema::InnerDecimalSchema::Bytes => put_bytes(out, &digits),
                 apache_avro::schema::InnerDecimalSchema::Fixed(fixed) => {
+                    // A fixed size is filled by extending the sign of the two's complement.
                     let sign = if digits[0] >= 0x80 { 0xff } else { 0 };
                     let missing = fixed.size.checked_sub(digits.len()).ok_or("Numeric field overflow")?;
                     out.resize(out.len() + missing, sign);
@@ -381,6 +394,9 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
                 }
             }
         }
+
+        // Arrays and maps are written as one block, followed by a block of length 0 that ends them. When they are
+        // empty, the first length is already that end.
         (Schema::Array(array), Value::Map(entries)) => {
             let (key, inner) = entry(&array.items, names).ok_or("a map where an array is wanted")?;
             put_varlong(out, entries.len() as i64);
@@ -423,6 +439,8 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
                     .map_err(|error| CodecError::new(format!("{}: {error}", field.name)))
             })?;
         }
+
+        // All remaining types are encoded as integers: int, long, dates, times and timestamps.
         (_, number) => {
             put_varlong(out, number.as_i64().ok_or_else(|| format!("{number:?} does not fit its schema"))?)
         }

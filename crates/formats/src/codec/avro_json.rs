@@ -28,6 +28,8 @@ pub(crate) fn print(value: &Value, schema: &Schema, names: &Names) -> Result<Jso
     match (target(schema, names)?, value) {
         (_, Value::Null) => Ok(Json::Null),
         (Schema::Union(union), _) => {
+            // The value of a union with several branches besides null is a struct, in which only the written branch is
+            // not null.
             let values = match value {
                 Value::Struct(values) if branches(union).count() > 1 => values,
                 _ => std::slice::from_ref(value),
@@ -55,6 +57,8 @@ pub(crate) fn print(value: &Value, schema: &Schema, names: &Names) -> Result<Jso
             .iter()
             .map(|(key, value)| Ok((key.as_str().unwrap_or_default(), print(value, &map.types, names)?)))
             .collect(),
+
+        // A float is printed with its own shortest digits, and not with those of the double that holds it.
         (Schema::Float, Value::Double(number)) if number.is_finite() => {
             format!("{:?}", *number as f32).parse().map_err(|_| CodecError::new("an invalid float"))
         }
@@ -79,6 +83,8 @@ pub(crate) fn parse(json: &Json, schema: &Schema, names: &Names) -> Result<Value
                     branches(union).next().map(label).unwrap_or_default()
                 )));
             }
+
+            // A union with several branches besides null becomes a struct, in which only the named branch is not null.
             if values.len() == 1 { values.remove(0) } else { Value::Struct(values.into()) }
         }
         (Schema::Record(record), Json::Object(given)) => {

@@ -50,7 +50,7 @@ fn entry_types<'a>(schema: &'a Schema, names: &'a Names) -> Option<(&'a Schema, 
     }
 }
 
-/// Appends a value to `out` as plain JSON.
+/// Appends a value to `out` as plain JSON. `instants` chooses whether an instant ends in `Z`.
 pub(crate) fn print(
     out: &mut String,
     value: &Value,
@@ -101,6 +101,8 @@ pub(crate) fn print(
             write_text(out, &format!("{text}Z"))
         }
         (schema, Value::Bigint(time)) if let Some(text) = show_time(*time, schema) => write_text(out, &text),
+
+        // Outside the years 1 to 9999, timestamps and dates are printed as numbers.
         (_, Value::Timestamp(millis)) if !PRINTABLE.contains(millis) => out.push_str(&millis.to_string()),
         (_, Value::Date(days)) if !PRINTABLE.contains(&(i64::from(*days) * DAY_MILLIS)) => {
             out.push_str(&days.to_string())
@@ -161,7 +163,8 @@ fn unwrap_union<'a>(raw: &'a str, union: &UnionSchema) -> Option<(usize, &'a str
     Some((branches(union).position(|branch| super::avro_json::label(branch) == name)?, value.get()))
 }
 
-/// Parses the plain JSON text `raw` as a value of this schema.
+/// Parses the plain JSON text `raw` as a value of this schema. `unions` says whether a union's value may also be
+/// wrapped in an object that names its type, and `depth` is the current nesting.
 pub(crate) fn parse(
     raw: &str,
     schema: &Schema,
@@ -213,6 +216,7 @@ pub(crate) fn parse(
         }
         schema if let Some((keys, values)) = entry_types(schema, names) => {
             let entries = members(raw)?.into_iter().map(|(name, value)| {
+                // A member's name is tried as a string first, and then as JSON text, such as that of a number.
                 let key = inner(&Json::from(&*name).to_string(), keys).or_else(|_| inner(&name, keys))?;
                 Ok((key, inner(value.get(), values)?))
             });
@@ -221,6 +225,8 @@ pub(crate) fn parse(
         Schema::Array(array) => {
             Value::Array(items(raw)?.map(|item| inner(item, &array.items)).collect::<Result<_, _>>()?)
         }
+
+        // Times in microseconds or nanoseconds have digits below the millisecond.
         schema if let Some(digits) = finer_digits(schema) => {
             Value::Bigint(parse_time(&scalar_text(raw)?, schema, digits)?)
         }

@@ -98,7 +98,8 @@ fn plain(raw: &str) -> Result<Cow<'_, str>, CodecError> {
     serde_json::from_str(raw).map(|Text(text)| text).map_err(CodecError::from_cause)
 }
 
-/// Parses JSON text as a value of this type.
+/// Parses JSON text as a value of this type. A scalar is accepted with or without quotes. A conversion that loses
+/// information succeeds, and is noted as a `Loss`.
 pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, CodecError> {
     let raw = raw.trim();
     if raw == "null" {
@@ -125,6 +126,8 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, CodecError> {
             .map(Value::Integer)
             .ok_or_else(wrong),
         SqlType::Bigint => parse_integer(&plain(raw)?).map(Value::Bigint).ok_or_else(wrong),
+
+        // A date is a number of days or text. A time or timestamp is a number of milliseconds or text.
         SqlType::Date => match parse_integer(&plain(raw)?) {
             Some(days) => days.try_into().map(Value::Date).map_err(|_| wrong()),
             None => Ok(cast::parse(&plain(raw)?, kind)?),
@@ -271,7 +274,8 @@ pub fn write_fields(out: &mut String, fields: &[Field], values: &[Value], readab
     out.push('}');
 }
 
-/// Appends a value to `out` as JSON. With `readable`, dates and times are written as text instead of numbers.
+/// Appends a value to `out` as JSON. With `readable`, dates and times are written as text instead of numbers. An
+/// array, map or struct whose `kind` is another type is written as null.
 pub fn write_value(out: &mut String, value: &Value, kind: &SqlType, readable: bool) {
     let written = match value {
         Value::Null => out.write_str("null"),

@@ -111,6 +111,8 @@ fn rewrite_array(
     is_changed.then(|| format!("[{out}]"))
 }
 
+/// Returns the JSON object `text` without its forbidden null properties, at any depth, or `None` if nothing changes.
+/// `schemas` describe the object, and `named` has the referenced documents.
 fn rewrite_object(
     text: &str,
     schemas: &Schemas<'_>,
@@ -122,6 +124,8 @@ fn rewrite_object(
     for (name, value) in members(text).ok()? {
         let value = value.get();
         let property = || schemas.children(|schema| schema["properties"].get(&*name));
+
+        // A required property keeps its null, because leaving it out would not make the object valid.
         if value == "null" && Schemas::expand(property(), named).forbids_null() && !schemas.requires(&name) {
             is_changed = true;
             continue;

@@ -45,6 +45,8 @@ fn expand(
     })
 }
 
+/// Returns the SQL type of one JSON schema. `infer` returns the types of its subschemas. A schema without a known type
+/// becomes a string.
 fn sql_type(
     schema: &Json,
     infer: &mut dyn FnMut(&Json) -> Result<SqlType, SchemaError>,
@@ -116,6 +118,7 @@ fn nullable(kind: &SqlType) -> Json {
     json!({"oneOf": [{"type": "null"}, plain(kind)]})
 }
 
+/// Returns the JSON schema of a type's non-null values, with the annotations that Connect's converters read.
 fn plain(kind: &SqlType) -> Json {
     match kind {
         SqlType::Boolean => json!({"type": "boolean"}),

@@ -184,6 +184,7 @@ pub(super) fn number(message: &DynamicMessage, field: &str) -> i64 {
 pub(super) fn from_message(message: &DynamicMessage) -> Result<Value, CodecError> {
     let descriptor = message.descriptor();
     if let Some(kind) = known(&descriptor) {
+        // SQL has only milliseconds, so a finer fraction is noted as a loss.
         Loss::Fraction.note_if(number(message, "nanos") % 1_000_000 != 0);
         return Ok(match (kind, descriptor.name()) {
             (_, "Timestamp") => {
@@ -208,12 +209,16 @@ pub(super) fn from_message(message: &DynamicMessage) -> Result<Value, CodecError
                 if scale.abs() > 1000 {
                     return Err(CodecError::new(format!("a decimal has the scale {scale}")));
                 }
+
+                // A negative scale becomes trailing zeros, with the scale 0.
                 let zeros = BigInt::from(10).pow((-scale).max(0) as u32);
                 Value::decimal(Decimal::new(
                     BigInt::from_signed_bytes_be(&digits) * zeros,
                     scale.max(0) as u32,
                 ))
             }
+
+            // The other well-known messages wrap one scalar, like `google.protobuf.Int32Value`.
             _ => {
                 let field = descriptor.get_field_by_name("value").ok_or("a wrapper without a value")?;
                 from_proto(&message.get_field(&field), &field.kind())?
@@ -283,6 +288,8 @@ pub fn write(out: &mut Vec<u8>, value: &Value, message: &MessageDescriptor) -> R
     to_message(value, message)?.encode(out).map_err(CodecError::from_cause)
 }
 
+/// Converts a value to a message. A single value becomes a well-known message, and a struct any other message, whose
+/// null fields stay unset.
 pub(super) fn to_message(
     value: &Value,
     descriptor: &MessageDescriptor,
@@ -336,6 +343,8 @@ pub(super) fn to_message(
                 message.set_field(&field, value);
             }
         }
+
+        // The message wraps one scalar, like `google.protobuf.Int32Value`.
         (_, value) => {
             let field = descriptor.get_field_by_name("value").ok_or("the message has no value")?;
             set("value", to_proto(value, &field.kind())?);
@@ -438,7 +447,8 @@ fn wrapper(kind: &SqlType) -> Option<&'static str> {
 }
 
 /// Returns the text of a message with its nested messages. Adds the files that it needs to `imports`. `count` numbers
-/// the nested messages.
+/// the nested messages. `nulls` chooses whether scalar fields are wrapped, optional or plain. With `annotated`, a
+/// decimal field declares its precision and scale in an option.
 fn define_message(
     fields: &[Field],
     name: &str,

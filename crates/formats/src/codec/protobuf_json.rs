@@ -74,6 +74,7 @@ fn is_single_value(message: &DynamicMessage) -> bool {
     }
 }
 
+/// Appends a message as JSON. `encoded` has the message's original bytes, which give the order of map entries.
 fn write_message(
     out: &mut String,
     message: &DynamicMessage,
@@ -82,6 +83,8 @@ fn write_message(
 ) -> Result<(), CodecError> {
     let descriptor = message.descriptor();
 
+    // A well-known message is written as a single value if that encodes back to the same message. Any other is an
+    // object.
     match known(&descriptor).filter(|_| is_single_value(message)) {
         None => write_all(out, ['{', '}'], descriptor.fields(), |out, field| {
             let _ = write!(out, "{}:", Json::from(field.name()));
@@ -127,6 +130,8 @@ fn write_message(
     Ok(())
 }
 
+/// Appends a field's value as JSON. `encoded` yields the bytes of each occurrence of the field, and each nested
+/// message or map entry consumes one.
 fn write_field(
     out: &mut String,
     value: &Proto,
@@ -144,7 +149,8 @@ fn write_field(
             write_all(out, ['[', ']'], items, |out, item| write_field(out, item, field, encoded, instants))?
         }
         (Proto::Map(entries), Some((_, inner))) => {
-            // A decoded map has no order, so the order of the entries is read from the encoded bytes.
+            // A decoded map has no order, so the order of the entries is read from the encoded bytes. In an entry,
+            // field 1 is the key and field 2 the value.
             let mut entries: Vec<_> = entries.iter().collect();
             let positions = encoded.enumerate().filter_map(|(position, pair)| {
                 let decoded = DynamicMessage::decode(inner.parent_message().clone(), pair).ok()?;

@@ -22,6 +22,8 @@ pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Re
     if depth == DEPTH_MAX {
         return Err(CodecError::new("the value is nested too deeply"));
     }
+
+    // Text that is not an object can only be a well-known message, written as a single value.
     if !raw.starts_with('{') {
         return well_known(raw, message, depth);
     }
@@ -29,6 +31,8 @@ pub(crate) fn encode(raw: &str, message: &MessageDescriptor, depth: usize) -> Re
     let fields: Vec<_> = message.fields().collect();
     let mut given =
         members_named(raw, &Vec::from_iter(fields.iter().map(FieldDescriptor::name).chain([UNKNOWN])))?;
+
+    // The last member has the encoded fields that the schema lacks, in Base64. They are appended unchanged.
     let unknown = given.pop().flatten().map(|raw| single(raw, &Kind::Bytes, depth)).transpose()?;
 
     let (mut out, mut oneofs) = (Vec::new(), Vec::new());
@@ -127,6 +131,7 @@ fn single(raw: &str, kind: &Kind, depth: usize) -> Result<Vec<u8>, CodecError> {
         .ok_or_else(|| CodecError::new(format!("{raw:.60} does not fit {kind:?}")))
 }
 
+/// Encodes a scalar without a tag or length. Returns `None` if the text does not fit the type.
 fn scalar(text: &str, kind: &Kind) -> Option<Vec<u8>> {
     use base64::Engine as _;
     let varint = |number: i64| {
@@ -151,6 +156,8 @@ fn scalar(text: &str, kind: &Kind) -> Option<Vec<u8>> {
         Kind::Fixed64 => text.parse::<u64>().ok()?.to_le_bytes().into(),
         Kind::Sfixed32 => text.parse::<i32>().ok()?.to_le_bytes().into(),
         Kind::Sfixed64 => text.parse::<i64>().ok()?.to_le_bytes().into(),
+
+        // The flag says whether the number must fit a 32-bit float.
         Kind::Float => (floating(text, true)? as f32).to_le_bytes().into(),
         Kind::Double => floating(text, false)?.to_le_bytes().into(),
         Kind::String => text.into(),

@@ -197,12 +197,16 @@ impl Resolution {
                 let (written, read) = (writer.members(), reader.members());
                 let field = |wanted: &Field| {
                     // Find the field in the reader's schema: by its exact name, by another spelling, or by an alias.
+                    // `names[0]` is a member's own name, and the other names are its aliases.
                     let mut named = read.iter().filter(|member| member.is_named(&wanted.name));
                     let exact = read.iter().find(|member| member.names[0] == wanted.name);
                     let declared =
                         exact.or_else(|| named.find(|member| is_spelling_of(&member.names[0], &wanted.name)));
                     let declared =
                         declared.or_else(|| read.iter().find(|member| member.is_named(&wanted.name)));
+
+                    // `number` is the Protobuf field number, and is set only if the two schemas can be matched by
+                    // number.
                     let number =
                         declared.and_then(|member| member.number).filter(|_| writer.shares_numbers(reader));
 
@@ -243,6 +247,8 @@ impl Resolution {
             {
                 Self::TimeUnits { written, read }
             }
+
+            // An enum symbol that the reader lacks becomes the reader's default symbol.
             (SqlType::String, SqlType::String)
                 if let (Some(Avro::Enum(written)), Some(Avro::Enum(read))) =
                     (writer.inner_avro(), reader.inner_avro())
@@ -256,12 +262,16 @@ impl Resolution {
         }
     }
 
-    /// Resolves Avro types of which one is a union. A value goes to the branch of its name, or else to one that it is promoted to.
+    /// Resolves Avro types of which one is a union. A value goes to the branch of its name, or else to one that it is
+    /// promoted to. Returns `None` if no union has to be resolved.
+    ///
+    /// A union of several types is a struct in SQL, with one field for each branch.
     fn of_unions(
         (writer, from): Typed<'_, '_>,
         (reader, to): Typed<'_, '_>,
         missing: &mut Vec<String>,
     ) -> Option<Self> {
+        // `targets` has the reader's branches with their fields, if the reader is such a union.
         let targets =
             reader.branches().zip(if let SqlType::Struct(wanted) = to { Some(wanted) } else { None });
         let mut resolve = |name: &str, source: Typed<'_, '_>| {
@@ -289,6 +299,8 @@ impl Resolution {
         };
 
         match (writer.branches(), from) {
+            // The writer is a union, and each of its branches is resolved. The exception is a reader that wants a
+            // struct, but is neither a union nor a record: that reader takes the union's struct as it is.
             (Some(branches), SqlType::Struct(own))
                 if targets.is_some() || !matches!(to, SqlType::Struct(_)) || !reader.members().is_empty() =>
             {
@@ -306,7 +318,8 @@ impl Resolution {
         }
     }
 
-    /// Resolves two versions of a Protobuf field whose types differ, but share their encoding.
+    /// Resolves two versions of a Protobuf field whose types differ, but share their encoding. Returns `None` if no
+    /// such rule applies.
     fn of_wire_types((writer, from): Typed<'_, '_>, (reader, to): Typed<'_, '_>) -> Option<Self> {
         let plain = |from: &SqlType, to: &SqlType| {
             Self::new((&Shape::Plain, from), (&Shape::Plain, to), &mut Vec::new())
@@ -337,12 +350,17 @@ impl Resolution {
                     Box::new(Self::of_wire_types((writer, from), (reader, to))?),
                 ));
             }
+
+            // A single field has become repeated.
             (_, SqlType::Array(item), ..) => {
                 let (source, target) = ((writer, from), (reader, &**item));
                 let item = Self::of_wire_types(source, target)
                     .unwrap_or_else(|| Self::new(source, target, &mut Vec::new()));
                 return Some(Self::Single(Box::new(item)));
             }
+
+            // In the next three arms, symbols are matched by their numbers: with symbols, with integers, and from
+            // integers.
             (.., Some(written), Some(read)) => {
                 let renamed = |(number, old): (i32, Value)| {
                     Some((old, read.iter().find(|(own, _)| *own == number)?.1.clone()))

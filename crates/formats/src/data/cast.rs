@@ -16,7 +16,8 @@ pub fn cast(from: &SqlType, to: &SqlType) -> Option<Cast> {
     cast_with(from, to, &|scalar, _, _| scalar)
 }
 
-/// Like [`cast`], but `wrap` can replace each conversion between scalar types, also inside containers.
+/// Like [`cast`], but `wrap` can replace each conversion between scalar types, also inside containers. `wrap` gets the
+/// conversion with its source and target types. A cast to text does not go through it, except from bytes.
 pub fn cast_with(
     from: &SqlType,
     to: &SqlType,
@@ -52,6 +53,8 @@ pub fn cast_with(
             })
         }
         (SqlType::Struct(a), SqlType::Struct(b)) => {
+            // `Some(None)` is a field that the source lacks, which becomes null. `None` is a field that cannot be
+            // cast, which rules out the whole cast.
             let field = |to: &super::types::Field| match a.iter().position(|from| from.name == to.name) {
                 Some(index) => cast(&a[index].kind, &to.kind).map(|cast| Some((index, cast))),
                 None => Some(None),

@@ -20,6 +20,8 @@ struct Flags {
 /// Returns a Java pattern in the syntax of `fancy-regex`. `dollar` replaces `$` outside multiline mode.
 pub(super) fn translate(pattern: &str, dollar: &str) -> String {
     let (mut input, mut output) = (pattern.chars().peekable(), String::new());
+
+    // `outer` has the flags to restore at the end of each open group. `class_depth` counts the open character classes.
     let (mut flags, mut outer, mut class_depth) = (Flags::default(), Vec::new(), 0_usize);
     while let Some(next) = input.next() {
         match next {
@@ -34,11 +36,16 @@ pub(super) fn translate(pattern: &str, dollar: &str) -> String {
                 class_depth -= 1;
                 output.push(']');
             }
+
+            // In a class, `--`, `~~` and `[:` have meanings in `fancy-regex` that Java lacks, so these characters are
+            // escaped.
             '-' if class_depth > 0 && output.ends_with([']', '-']) => output.push_str(&literal(next)),
             '~' | ':' if class_depth > 0 => output.push_str(&literal(next)),
             _ if class_depth > 0 => output.push(next),
             '(' => {
                 let before = flags;
+
+                // Inline flags such as `(?i)` leave no group open.
                 let (opening, is_open) = group(&mut input, &mut flags);
                 output.push_str(&opening);
                 outer.extend(is_open.then_some(before));
@@ -112,6 +119,8 @@ fn escape(input: &mut Input<'_>, flags: Flags) -> String {
             }
             quoted
         }
+
+        // `\0` starts an octal code, and `\cX` is the control character of X.
         '0' => {
             let digits = std::iter::from_fn(|| input.next_if(|next| next.is_digit(8))?.to_digit(8));
             format!(r"\x{{{:x}}}", digits.take(3).fold(0, |code, digit| code * 8 + digit))

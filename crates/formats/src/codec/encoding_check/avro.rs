@@ -144,6 +144,8 @@ impl<'a> Compiler<'a> {
         Self { names, compiled: HashMap::new(), records: Vec::new(), agrees_with_decoder: true }
     }
 
+    /// Reduces a schema to what its binary encoding looks like. Clears `agrees_with_decoder` if a value could pass the
+    /// check and still fail in the decoder.
     fn compile(&mut self, schema: &'a Schema, depth: usize) -> Result<Encoding, SchemaError> {
         if depth > DEPTH_MAX {
             return Err(SchemaError::new(format!("its types are nested more than {DEPTH_MAX} levels deep")));
@@ -232,6 +234,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    /// Checks one value, and moves past its bytes.
     fn value(&mut self, encoding: &Encoding, depth: usize) -> Result<(), Mismatch> {
         if depth > self.depth_max {
             return Err(TOO_DEEP.into());
@@ -262,6 +265,8 @@ impl<'a> Reader<'a> {
             }
             Encoding::Record(index) => {
                 let record = &self.records[*index];
+
+                // Fields that take no bytes are not in `fields`, but still count as values.
                 self.count_values(record.empty_fields)?;
                 for field in &record.fields {
                     self.value(&field.encoding, depth + 1)

@@ -90,6 +90,8 @@ impl Purpose<'_> {
         group: Option<u32>,
         depth: usize,
     ) -> Result<(), Mismatch> {
+        // Skipping checks data on behalf of the decoder. It refuses groups, unknown fields and deep nesting, which
+        // leaves such data to the decoder itself.
         let is_skipping = matches!(self, Self::Skipping);
         let depth_max = if is_skipping { SKIPPED_DEPTH_MAX } else { DEPTH_MAX };
         if depth > depth_max {
@@ -128,6 +130,7 @@ impl Purpose<'_> {
             }
         }
 
+        // Only a validation checks for missing required fields.
         let Self::Validation(required) = self else { return Ok(()) };
         let mut required = required.get(message.full_name()).into_iter().flatten();
         match required.find(|field| !present.contains(&field.number())) {

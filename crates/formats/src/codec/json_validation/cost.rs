@@ -41,7 +41,8 @@ pub(super) struct SchemaGraph {
 }
 
 impl SchemaGraph {
-    /// Fails on an unresolvable reference, and on a cycle or a long chain of subschemas for one value.
+    /// Builds the graph of the subschemas that the document at `uri` can reach. Fails on an unresolvable reference,
+    /// and on a cycle or a long chain of subschemas for one value.
     pub(super) fn new(registry: &Registry<'_>, uri: &str) -> Result<Self, Box<dyn std::error::Error>> {
         let root = registry.resolver(jsonschema::uri::from_str(uri)?).lookup(uri)?;
         let mut graph = Self { root: id(root.contents()), edges: HashMap::new(), nesting: 1 };
@@ -51,6 +52,8 @@ impl SchemaGraph {
                 continue;
             }
 
+            // `in_place` yields the subschemas that apply to the same value, and `any_child` those that may apply to
+            // any of its items or members.
             let in_place = || subschemas(schema, &["not", "if", "then", "else", "allOf", "anyOf", "oneOf"]);
             let in_place = || in_place().chain(named(schema, &["dependencies", "dependentSchemas"]));
             let for_items = &["items", "prefixItems", "additionalItems", "unevaluatedItems", "contains"];

@@ -14,7 +14,7 @@ use serde_json::{Map, Value as Json};
 pub(super) const ROOT: &str = "registry://schemas/root/";
 const DRAFT_2020_12: &str = "https://json-schema.org/draft/2020-12/schema";
 
-/// Returns each document with its URI.
+/// Returns each document with its URI, beginning with `root`. `named` has the referenced documents by their names.
 pub(super) fn normalize(root: &Json, named: &BTreeMap<String, Json>) -> Vec<(String, Json)> {
     let uris: BTreeMap<&str, String> = named
         .keys()
@@ -38,6 +38,8 @@ pub(super) fn normalize(root: &Json, named: &BTreeMap<String, Json>) -> Vec<(Str
             }
         }
 
+        // `rewrite` points each `$ref` at its URI. Its last argument also upgrades the keywords of earlier drafts. The
+        // second call only upgrades, because the references are already rewritten.
         rewrite(&mut document, &uris, draft == Draft::Unknown);
         if document.is_object() && jsonschema::meta::validate(&document).is_err() {
             rewrite(&mut document, &BTreeMap::new(), true);
@@ -90,6 +92,7 @@ fn remove_invalid_keywords(schema: &mut Json) {
     keywords.shift_remove("$schema");
     keywords.retain(|name, value| {
         match (name.as_str(), &mut *value) {
+            // The values of these keywords are data, and contain no subschemas.
             ("const" | "default" | "dependentRequired" | "enum" | "examples", _) => {}
             ("required" | "type", Json::Array(names)) => {
                 let mut seen = HashSet::new();

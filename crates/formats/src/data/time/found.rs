@@ -27,7 +27,10 @@ pub struct Found {
 impl FieldReader for Found {
     const DIALECT: Dialect = Dialect::Formatter;
 
+    /// Reads the field of a pattern `letter` that is repeated `count` times, and returns the rest of the text, or
+    /// `None` if the text does not match. With `fixed`, a number takes at most `count` digits.
     fn read_field<'a>(&mut self, text: &'a str, letter: char, count: usize, fixed: bool) -> Option<&'a str> {
+        // Four letters stand for a whole name, and three for its first three letters.
         match letter {
             'M' | 'L' if count >= 3 => {
                 let (index, rest) = strip_name(text, &MONTHS, count == 4)?;
@@ -68,7 +71,7 @@ impl FieldReader for Found {
             return Some(&text[length..]);
         }
 
-        // One letter takes all digits, two letters take two.
+        // One letter takes all digits, up to nine. Two letters take two.
         let digits_max = if fixed || count == 2 { count } else { 9 };
         let length = digits.min(digits_max);
         if length < count && count > 1 {
@@ -93,6 +96,9 @@ impl FieldReader for Found {
                 (self.hour, self.minute) = (Some(number / 3_600_000), Some(number / 60_000 % 60));
                 (self.second, self.nanos) = (Some(number / 1000 % 60), Some(number % 1000 * 1_000_000));
             }
+
+            // The nanosecond of the day and the modified Julian day are not supported. The number of any other field,
+            // such as a week or a quarter, is read and ignored.
             'N' | 'g' => return None,
             _ => {}
         }

@@ -37,9 +37,13 @@ pub(super) enum Subsecond {
 impl FieldReader for SimpleFields {
     const DIALECT: Dialect = Dialect::Simple;
 
+    /// Reads the field of a pattern `letter` that is repeated `count` times, and returns the rest of the text, or
+    /// `None` if the text does not match. With `fixed`, a number takes at most `count` characters.
     fn read_field<'a>(&mut self, text: &'a str, letter: char, count: usize, fixed: bool) -> Option<&'a str> {
         // Blanks are skipped before numbers and zones, but not before names.
         let trimmed = text.trim_start_matches([' ', '\t']);
+
+        // A name is matched whole, or else by its first three letters. `first` is the value of the first name.
         let name = |names: &[&str], first: i64| {
             let abbreviated = || strip_name(text, names, names[0].len() < 3);
             strip_name(text, names, true)
@@ -83,6 +87,8 @@ impl FieldReader for SimpleFields {
 }
 
 /// Returns the UTC offset in seconds, and the rest. Every zone letter reads every form, with its minutes.
+/// `is_before_digits` says that the field is a single `X` of fixed width, so digits after the hours are not its
+/// minutes.
 fn read_zone(text: &str, is_before_digits: bool) -> Option<(i64, &str)> {
     if let Some(rest) = strip_ignoring_case(text, "GMT") {
         return if rest.starts_with(['+', '-']) { read_offset(rest, 1, Some(":")) } else { Some((0, rest)) };
@@ -143,7 +149,8 @@ impl SimpleFields {
     /// Returns the timestamp, or `None` if it is out of range. A two-digit year falls into the 100 years from
     /// the timestamp `century_start`. Every field must agree with the result, except those of [`Resolved::stray_field`].
     pub(super) fn resolve(mut self, century_start: impl FnOnce() -> i64) -> Option<Resolved> {
-        // In `YYYY-MM-dd` the year is meant. Java takes a week year, and ignores the month and the day.
+        // In `YYYY-MM-dd` the year is meant. Java takes a week year, and ignores the month and the day. `position`
+        // counts the fields from 1, and is 0 if the text has none of these letters.
         if self.position("w") == 0 && self.position("MLdDWF") > 0 {
             self.values.iter_mut().filter(|(letter, _)| *letter == 'Y').for_each(|(letter, _)| *letter = 'y');
         }
@@ -163,6 +170,8 @@ impl SimpleFields {
         let time = LocalTime::new(local, Dialect::Simple)?;
         let mut stray_field = None;
         for &(letter, value) in self.values.iter().filter(|(letter, value)| time.field(*letter) != *value) {
+            // A disagreement is harmless for a weekday beside a date, for AM beside an hour of the 24-hour clock, and
+            // for an hour that is right on another clock.
             let is_harmless = match letter {
                 'E' | 'u' => self.position("dD") > 0,
                 'a' => value == 0 && self.position("Hk") > 0,
