@@ -217,6 +217,8 @@ impl Authenticator {
                 (reason.to_owned(), error(StatusCode::FORBIDDEN, reason))
             }
             Err(Refusal::Failed(Error::Authentication(reason))) => (reason, self.unauthorized()),
+
+            // The credentials could not be checked at all, so this does not count as a failed login.
             Err(Refusal::Failed(cause)) => return Err(unavailable(&cause)),
         };
 
@@ -238,6 +240,7 @@ impl Authenticator {
                     ))
                 })?;
 
+                // The role `**` admits every user of the file, and `*` every user who has some role.
                 let permits = |wanted: &String| {
                     wanted == "**" || (wanted == "*" && !roles.is_empty()) || roles.contains(wanted)
                 };

@@ -37,6 +37,8 @@ impl Origins {
     pub(super) fn check(&self, request: &Request) -> Result<HeaderMap, &'static str> {
         let text = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
         let host = text(header::HOST).or(request.uri().authority().map(Authority::as_str));
+
+        // A loopback listener refuses other host names, which would reach it by DNS rebinding.
         if self.local_names_only && host.is_some_and(|host| !is_local(host)) {
             return Err(
                 "The Host header names another machine. Use localhost, or configure this service's listeners.",
@@ -45,11 +47,15 @@ impl Origins {
 
         let is_foreign =
             |origin: &&str| origin.split_once("://").is_none_or(|(_, authority)| Some(authority) != host);
+
+        // A request without an origin, or from the server's own, is not cross-origin and needs no CORS headers.
         let Some(origin) = text(header::ORIGIN).filter(is_foreign) else { return Ok(HeaderMap::new()) };
 
         let allows = |list: &[String], item: &str| {
             list.iter().any(|allowed| allowed == "*" || allowed.eq_ignore_ascii_case(item))
         };
+
+        // A preflight request (OPTIONS) is judged by the method that it announces.
         let method = text(header::ACCESS_CONTROL_REQUEST_METHOD)
             .filter(|_| request.method() == "OPTIONS")
             .unwrap_or(request.method().as_str());

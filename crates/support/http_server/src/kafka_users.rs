@@ -66,6 +66,8 @@ impl KafkaUsers {
             return Err(Error::Config("authentication.method=KAFKA needs security.protocol=SASL_SSL or SASL_PLAINTEXT for the cluster".to_owned()));
         }
 
+        // A user's login gets only the service's TLS settings and protocol, and never its credentials or config
+        // providers.
         let mut security = Security::default();
         for (name, value) in
             resolved.iter().filter(|(name, _)| name.starts_with("ssl.") || *name == "security.protocol")
@@ -76,6 +78,8 @@ impl KafkaUsers {
         let mut own = client.clone();
         own.api_timeout = TIMEOUT;
         let mut mechanisms = vec!["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
+
+        // The service's own mechanism is moved to the front.
         mechanisms.sort_by_key(|name| resolved.get("sasl.mechanism").is_none_or(|own| own != name));
         Ok(Self {
             for_users: security.attach(own.options.clone()),

@@ -146,6 +146,9 @@ impl Access {
         } else {
             None
         };
+
+        // Without TLS and without a login, ignoring the demand for client certificates would leave the service open to
+        // all.
         if tls.is_none()
             && self.login.is_none()
             && self.tls_settings.get("ssl.client.auth") == Some("required")

@@ -234,7 +234,8 @@ impl Upload {
         Ok(())
     }
 
-    /// Grows the reservation to `bytes`. If the pool is used up, waits for it or for the overdraft.
+    /// Grows the reservation to `bytes`, of which the first `UNRESERVED` are free. If the pool is used up, waits for
+    /// it or for the overdraft. The overdraft lets one body at a time continue to its end beyond the pool.
     async fn reserve(&mut self, bytes: usize) -> Result<(), BodyError> {
         let held = self.reserved.as_ref().map_or(0, SemaphorePermit::num_permits);
         let missing = bytes.saturating_sub(UNRESERVED + held);
@@ -251,6 +252,7 @@ impl Upload {
                     biased;
                     Ok(more) = RECEIVED.free.acquire_many(missing) => more,
                     Ok(overdraft) = OVERDRAFT.acquire() => {
+                        // A body with the overdraft gives its reservation back to the pool.
                         self.reserved = None;
                         self.overdraft = Some(overdraft);
                         return Ok(());

@@ -109,6 +109,8 @@ async fn guard(
         Ok(cors) => cors,
         Err(reason) => return error(StatusCode::FORBIDDEN, reason),
     };
+
+    // An allowed CORS preflight request is answered here, without a login.
     if !cors.is_empty() && request.method() == "OPTIONS" {
         return (StatusCode::NO_CONTENT, cors).into_response();
     }
@@ -120,6 +122,8 @@ async fn guard(
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let authorization = request.headers().get(header::AUTHORIZATION).cloned();
     let has_login = password.is_none() && access.login.is_some();
+
+    // An open route may be served without a login.
     let is_open = access.is_open.is_some_and(|is_open| is_open(&method, uri.path()));
     let identity = Identity(Arc::new(Sender {
         access: access.clone(),
@@ -152,6 +156,7 @@ async fn guard(
         caller.record_change(&format!("{method} {}", uri.path()), response.status());
     }
 
+    // `watch` aborts a streamed response when the caller's login or permissions are revoked.
     let response = if has_login { revocation::watch(response, caller, identity) } else { response };
     (cors, response).into_response()
 }

@@ -67,6 +67,8 @@ impl Port {
         }
     }
 
+    /// Serves one connection until it ends. `slot` is the connection's place within the port's limit. A change of
+    /// `closing` starts a graceful shutdown.
     async fn serve(self, stream: TcpStream, peer: Peer, slot: Slot, mut closing: watch::Receiver<()>) {
         // Streamed rows must not wait for the acknowledgement of their header.
         let _ = stream.set_nodelay(true);
