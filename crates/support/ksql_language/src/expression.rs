@@ -267,6 +267,7 @@ impl<'a> Compiler<'a> {
         Ok(compiled)
     }
 
+    /// Checks the types of one expression and compiles it, with one arm for each kind of node.
     fn compile_anew(&mut self, expression: &Expression) -> Result<Compiled> {
         Ok(match expression {
             Expression::Null | Expression::Parameter(_) => Compiled::constant(None, Value::Null),
@@ -287,6 +288,8 @@ impl<'a> Compiler<'a> {
                 Compiled { operand: Some(Operand::Slot(slot)), ..copy }
             }
             Expression::Column { source, name, at } => {
+                // Names of columns have already become slots, so a remaining name can only be a variable of an
+                // enclosing lambda. The innermost variable of that name wins.
                 let place = self.variables.iter().rposition(|(known, _)| known == name);
                 let Some(place) = place.filter(|_| source.is_none()) else {
                     return Err(
@@ -302,6 +305,8 @@ impl<'a> Compiler<'a> {
             Expression::Arithmetic(how, left, right) => {
                 self.arithmetic(*how, left, right, Overflow::Fails)?
             }
+
+            // In a stored plan of version 1, a comparison with null is false and integers wrap around.
             Expression::Version1(operator) => self.version_1(operator)?,
             Expression::Concat(left, right) => self.concat(left, right)?,
             Expression::Compare(how, left, right) => self.comparison(*how, left, right)?,
@@ -441,10 +446,12 @@ impl<'a> Compiler<'a> {
         }))
     }
 
+    /// Compiles `value[index]` for an array or a map. A position out of range or a missing key yields null.
     fn subscript(&mut self, value: &Expression, index: &Expression) -> Result<Compiled> {
         let inside = self.compile(value)?;
         match &inside.kind {
             Some(SqlType::Array(item)) => {
+                // `SPLIT(text, separator)[position]` is compiled so that it builds only that part.
                 if let Some(part) = self.split_part(value, index)? {
                     return Ok(part);
                 }
@@ -496,6 +503,8 @@ impl<'a> Compiler<'a> {
         }))
     }
 
+    /// Compiles CASE. With an `operand`, each WHEN is a value that is compared with it. Without one, each WHEN is a
+    /// condition. `otherwise` is the ELSE.
     fn case(
         &mut self,
         operand: Option<&Expression>,

@@ -232,7 +232,8 @@ impl Predicate {
         }
     }
 
-    /// Fills `row` and `shapes` with the values and types of the record's columns.
+    /// Fills `row` and `shapes` with the values and types of the record's columns. A shape is a scalar type, with a
+    /// flag that is true for an array of that type.
     fn read_columns(&mut self, record: &dyn Candidate) -> Result<(), EvaluationError> {
         let (mut key_members, mut value_members) = (None, None);
         self.shapes.clear();
@@ -250,6 +251,7 @@ impl Predicate {
         let number = |number| ((Scalar::Bigint, false), Value::Bigint(number));
 
         for (column, seen) in self.columns.iter().zip(&mut self.seen) {
+            // `seen` remembers that some record has had this field.
             let mut field = |found: Option<&str>| {
                 *seen |= found.is_some();
                 typed(found.unwrap_or("null"))

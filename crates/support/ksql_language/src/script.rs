@@ -119,6 +119,7 @@ pub fn split_in(dialect: Option<Dialect>, script: &str) -> Result<Vec<(String, E
                     all.push((text, Effect::Query));
                 }
                 Err(error) => {
+                    // The error's position is made relative to the whole script.
                     let offset = error.offset.map(|at| (at + piece.start).min(piece.end));
                     return Err(Error { offset, ..error });
                 }

@@ -180,6 +180,8 @@ impl Aggregate for Exact {
             || numbers(state)[1..3].iter().any(|count| count.mantissa.sign() != Sign::NoSign)
     }
 
+    /// Computes the statistic from the exact sums. The first four numbers of the state count all rows, the two
+    /// infinities and the NaNs.
     fn result(&self, state: &Value) -> Value {
         let [rows, positive, negative, undefined, x, xx, y, yy, xy] = numbers(state);
 
@@ -191,6 +193,8 @@ impl Aggregate for Exact {
             .map(|(_, number)| number)
             .sum();
 
+        // `moment` is n × Σab − Σa × Σb. Like every rounded number, it is a pair of a mantissa (`.0`) and an even
+        // exponent of two (`.1`), which `scaled` turns into a double.
         let moment =
             |products: &Number, a: &Number, b: &Number| rows.times(products).plus(&a.times(b), -1).rounded();
         let (count, (sum, exponent)) = (scaled(rows.rounded().0, rows.rounded().1), x.rounded());
@@ -208,6 +212,8 @@ impl Aggregate for Exact {
                 let (both, of_x, of_y) = (moment(&xy, &x, &y), moment(&xx, &x, &x), moment(&yy, &y, &y));
                 scaled(both.0 / (of_x.0 * of_y.0).sqrt(), both.1 - (of_x.1 + of_y.1) / 2).clamp(-1.0, 1.0)
             }
+
+            // An infinity or NaN among the values makes the deviation and the correlation undefined.
             _ => f64::NAN,
         })
     }

@@ -120,6 +120,8 @@ impl Sum {
         }
     }
 
+    /// Adds a value or an array's items to the sum `state`, or subtracts them with `minus`. A null value changes
+    /// nothing. A null state marks an overflow, and stays null.
     fn plus(&self, state: Value, value: &Value, minus: bool) -> Value {
         match (&state, value) {
             (_, Value::Array(items)) => items.iter().fold(state, |state, item| self.plus(state, item, minus)),
@@ -136,6 +138,9 @@ impl Sum {
             (Value::Decimal(_), _) | (_, Value::Decimal(_)) => {
                 let (Some(a), Some(b)) = (state.as_decimal(), value.as_decimal()) else { return state };
                 let sum = if minus { a.minus(&b) } else { a.plus(&b) };
+
+                // `self.0` is the type of the result. An integer sum is held as a decimal only while it is out of that
+                // type's range.
                 match self.0 {
                     SqlType::Decimal { scale, .. } if sum.scale != scale => {
                         Value::decimal(sum.rescaled(scale, Rounding::HalfUp))

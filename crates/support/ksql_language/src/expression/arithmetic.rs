@@ -25,6 +25,8 @@ pub(super) enum Overflow {
 }
 
 impl Compiler<'_> {
+    /// Compiles `a how b`. `+` also concatenates two strings. `overflow` says whether an integer that does not fit its
+    /// type fails the row or wraps around.
     pub(super) fn arithmetic(
         &mut self,
         how: Arithmetic,
@@ -37,6 +39,8 @@ impl Compiler<'_> {
             let (a, b) = (shown(left.kind.as_ref()), shown(right.kind.as_ref()));
             Error::statement(format!("Unsupported arithmetic types. {a} {b}"))
         };
+
+        // An operand without a type is an untyped NULL.
         let (Some(from), Some(to)) = (&left.kind, &right.kind) else { return Err(unsupported()) };
 
         if how == Arithmetic::Add && *from == SqlType::String && *to == SqlType::String {

@@ -68,6 +68,8 @@ impl Compiler<'_> {
         ))
     }
 
+    /// Compiles a call of a built-in scalar function: chooses the overload, and widens the arguments to its
+    /// parameters.
     pub(super) fn call(&mut self, name: &str, arguments: &[Expression]) -> Result<Compiled> {
         if functions::LAMBDAS.iter().any(|(known, ..)| *known == name) {
             return self.lambda_call(name, arguments);
@@ -110,6 +112,8 @@ impl Compiler<'_> {
             let mut values = Vec::with_capacity(runs.len());
             for (run, cast) in runs.iter().zip(&casts) {
                 let value = run(env)?;
+
+                // `Nulls::Spread` means that a null argument makes the result null, without a call.
                 if value.is_null() && function.nulls == Nulls::Spread {
                     return Ok(Value::Null);
                 }
@@ -119,6 +123,7 @@ impl Compiler<'_> {
                 });
             }
 
+            // The call is charged to the row's budget: a fixed cost, and one step for each byte of text.
             let steps = |value: &Value| value.as_str().map_or(0, str::len);
             crate::budget::spend(crate::budget::CALL_STEPS + values.iter().map(steps).sum::<usize>())?;
             let call = Call { arguments: &values, kinds: &kinds, result: &result };

@@ -24,7 +24,8 @@ impl Compiler<'_> {
         Ok(common)
     }
 
-    /// Compiles an expression as a value of this type.
+    /// Compiles an expression as a value of this type. Results are `charged`, that is, counted against the row's
+    /// budget, and a `bounded` cast checks that budget before it converts a container.
     pub(super) fn compile_as(&mut self, expression: &Expression, wanted: &SqlType) -> Result<Compiled> {
         let constant = |value| Ok(Compiled::constant(Some(wanted.clone()), value));
         match (expression, wanted) {
@@ -59,6 +60,8 @@ impl Compiler<'_> {
 
         // Any other expression is compiled with its own type, and then cast if the cast is implicit.
         let compiled = self.compile(expression)?;
+
+        // An expression without a type is an untyped NULL.
         let Some(kind) = &compiled.kind else { return constant(Value::Null) };
         if kind == wanted {
             return Ok(compiled);
@@ -120,9 +123,12 @@ fn common_type(known: &SqlType, kind: &SqlType, next: &Expression) -> Option<Sql
     if let Some(wider) = known.wider_number(kind) {
         return Some(wider);
     }
+
+    // `Star` stands in for a part that `next` does not have. It is no literal, and so allows no coercion.
     let part = |place: usize| next.parts().get(place).map_or(&Expression::Star, |part| *part);
     // Any item of an ARRAY or MAP constructor can be the string literal that needs the widest type, so all items are
-    // examined.
+    // examined. `first` and `step` select the parts: all items of an array, or the alternating keys and values of a
+    // map.
     let with_parts = |known: &SqlType, kind: &SqlType, first: usize, step: usize| {
         let others = next.parts().into_iter().skip(first).step_by(step);
         let common = common_type(known, kind, part(first))?;

@@ -70,6 +70,8 @@ impl Compiler<'_> {
             let (x, y) = (shown(left.kind.as_ref()), shown(right.kind.as_ref()));
             Error::statement(format!("Cannot compare {a} ({x}) to {b} ({y}) with {}.", how.word()))
         };
+
+        // An operand without a type is an untyped NULL, which can be compared with anything.
         let (Some(x), Some(y)) = (&left.kind, &right.kind) else { return Ok((left, right)) };
 
         let has_order =

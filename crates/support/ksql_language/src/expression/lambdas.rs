@@ -42,6 +42,8 @@ impl Compiler<'_> {
         body
     }
 
+    /// Compiles a call whose first argument is an array or map, and whose last is a lambda. A lambda gets an array's
+    /// item, or a map's key and value. That of REDUCE gets the result so far before those.
     pub(super) fn lambda_call(&mut self, name: &str, arguments: &[Expression]) -> Result<Compiled> {
         let refused = |kind: &Option<SqlType>| {
             let kind = shown(kind.as_ref());

@@ -14,9 +14,9 @@ use crate::error::{Error, Result};
 #[derive(Clone, Debug, PartialEq)]
 pub enum Pattern {
     Exactly(SqlType),
-    /// Any decimal. As a result: the type of the first decimal argument.
+    /// Any decimal. As a result: the narrowest decimal that holds all decimal arguments.
     Decimal,
-    /// As a result: the type of the first decimal argument, with scale 0.
+    /// As a result: the type of `Decimal`, without its decimal places.
     Whole,
     /// A type variable.
     Any(char),
@@ -93,7 +93,8 @@ fn pattern(text: &str) -> Pattern {
 /// The bindings of type variables.
 type Bound = BTreeMap<char, SqlType>;
 
-/// Returns the cost of converting an argument to a parameter, or `None` if it does not match.
+/// Returns the cost of converting an argument to a parameter, or `None` if it does not match. An `argument` of `None`
+/// is an untyped NULL, which matches all but a time unit. `bound` collects the types of the type variables.
 fn distance(pattern: &Pattern, argument: Option<&SqlType>, bound: &mut Bound) -> Option<u32> {
     let Some(argument) = argument else { return (*pattern != Pattern::Unit).then_some(0) };
     match (pattern, argument) {
@@ -102,6 +103,8 @@ fn distance(pattern: &Pattern, argument: Option<&SqlType>, bound: &mut Bound) ->
         (Pattern::Exactly(wanted), argument) if wanted == argument => Some(0),
         (Pattern::Exactly(wanted), argument) => {
             widen(argument, wanted)?;
+
+            // The costs prefer widening to BIGINT, then to a decimal, and last to DOUBLE.
             Some(match wanted {
                 SqlType::Bigint => 1,
                 SqlType::Double => 3,
@@ -143,6 +146,8 @@ fn build(pattern: &Pattern, bound: &Bound, arguments: &[Option<SqlType>]) -> Opt
             let wider = |(p1, s1): (u32, u32), (p2, s2): (u32, u32)| {
                 ((p1 - s1).max(p2 - s2) + s1.max(s2), s1.max(s2))
             };
+
+            // The result holds every decimal argument. Without one, it has the 19 digits of a BIGINT.
             let (precision, scale) = decimals.reduce(wider).unwrap_or((19, 0));
             SqlType::Decimal { precision, scale }
         }
@@ -167,7 +172,8 @@ fn build(pattern: &Pattern, bound: &Bound, arguments: &[Option<SqlType>]) -> Opt
 /// The resolved parameter types and result type.
 pub type Fit = (Vec<Option<SqlType>>, SqlType);
 
-/// Returns the best matching signature.
+/// Returns the parameter types and the result type of the best matching signature, which is the first with the lowest
+/// cost of conversions. An argument of `None` is an untyped NULL.
 pub fn resolve(name: &str, signatures: &[Signature], arguments: &[Option<SqlType>]) -> Result<Fit> {
     let mut best: Option<(u32, Fit)> = None;
     let mut is_ambiguous = false;
@@ -178,6 +184,8 @@ pub fn resolve(name: &str, signatures: &[Signature], arguments: &[Option<SqlType
             continue;
         }
 
+        // In a variadic signature (`repeats`), the last parameter takes all remaining arguments. `repeated` is 1 for
+        // those.
         let pattern = |place: usize| &signature.parameters[place.min(count.saturating_sub(1))];
         let mut bound = Bound::new();
         let distances = arguments.iter().enumerate().map(|(place, kind)| {
@@ -192,6 +200,8 @@ pub fn resolve(name: &str, signatures: &[Signature], arguments: &[Option<SqlType
 
         let total: u32 = distances.iter().map(|(distance, _)| distance).sum();
         let parameters = (0..arguments.len()).map(|place| build(pattern(place), &bound, arguments)).collect();
+
+        // The result has no type if it depends on a type variable that only untyped NULLs have matched.
         let Some(result) = build(&signature.result, &bound, arguments) else {
             is_ambiguous = true;
             continue;

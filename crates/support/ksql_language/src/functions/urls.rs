@@ -65,6 +65,7 @@ struct Url<'a> {
 }
 
 impl<'a> Url<'a> {
+    /// Splits a URL into its parts, without decoding them. A user and password before the host are dropped.
     fn read(text: &'a str) -> Result<Self, EvaluationError> {
         if text.contains(|c: char| c.is_whitespace() || "<>\"{}|\\^`".contains(c)) {
             return Err(EvaluationError::new(format!("URL input has invalid syntax: {text}")));

@@ -60,6 +60,9 @@ fn width(text: &str) -> Option<usize> {
 }
 
 impl Reading {
+    /// Converts a column's value for one comparison, and returns it with its new shape: its scalar type, and whether
+    /// it is an array. Fails if the comparison would be misleading. Times become canonical text, which sorts in their
+    /// order.
     pub(super) fn apply(
         self,
         shape: Shape,
@@ -68,6 +71,7 @@ impl Reading {
     ) -> Result<(Shape, Value), EvaluationError> {
         let text = |text: String| ((Scalar::String, false), Value::text(text));
         Ok(match (self, value) {
+            // The six zeros extend the milliseconds to nanoseconds.
             (Self::Millis, Value::Bigint(millis)) => text(show_timestamp(*millis) + "000000"),
             (Self::Time(clock), Value::String(field)) => match canonical(field, zone) {
                 Some((found, time)) if found == clock => text(time),
@@ -83,6 +87,9 @@ impl Reading {
             (Self::Number, Value::String(field)) if field.parse::<f64>().is_ok_and(f64::is_finite) => {
                 typed(field)?
             }
+
+            // Numbers sort correctly as text only with the same number of digits before the point. A width of 0 marks
+            // a negative number.
             (Self::Digits(digits), Value::String(field))
                 if width(field).is_some_and(|width| width != digits || width == 0) =>
             {
@@ -122,6 +129,9 @@ pub(super) fn add(condition: &Expression, columns: &mut Vec<Column>, zone: &Zone
         );
         let literals: Vec<_> =
             operands.into_iter().filter(|operand| !matches!(operand, Expression::Slot(_))).collect();
+
+        // `clock` says whether the first literal that is a time has a date. `digits` is the number of digits before
+        // the point that all quoted numbers share, or 0 if they differ.
         let clock = literals.iter().find_map(|literal| {
             if let Expression::String(text) = literal { Some(canonical(text, zone)?.0) } else { None }
         });
@@ -130,6 +140,8 @@ pub(super) fn add(condition: &Expression, columns: &mut Vec<Column>, zone: &Zone
             .iter()
             .filter_map(|literal| if let Expression::String(text) = literal { width(text) } else { None })
             .reduce(|a, b| if a == b { a } else { 0 });
+
+        // An INTEGER of a billion or more looks like a time in seconds since the epoch.
         let has_seconds =
             literals.iter().any(|literal| matches!(literal, Expression::Integer(1_000_000_000..)));
 
@@ -164,6 +176,8 @@ pub(super) fn add(condition: &Expression, columns: &mut Vec<Column>, zone: &Zone
                             ));
                         }
                         (Column::Time, _) if clock == Some(Clock::Instant) => Reading::Millis,
+
+                        // A field of JSON has its own type, so text in it is not read as a number.
                         (Column::Key(path) | Column::Value(path), Reading::Number) if !path.is_empty() => {
                             return Ok(None);
                         }

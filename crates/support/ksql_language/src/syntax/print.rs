@@ -53,6 +53,8 @@ impl fmt::Display for Over {
 }
 
 impl fmt::Display for Expression {
+    /// Writes the expression as SQL, with parentheses around binary operators and predicates. Parameters are shown
+    /// from `$1`, and slots, which are positions in a row, from `$0`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Null => f.write_str("null"),

@@ -51,10 +51,17 @@ pub fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
         }
 
         let (first, start) = (rest.chars().next()?, sql.len() - rest.len());
+
+        // A length of `None` takes all the remaining text. A comment that is still here has no end.
         let length = match rest.as_bytes() {
             [b'/', b'*', ..] => None,
             text @ [b'\'' | b'"' | b'`', ..] => quoted_length(text, false),
+
+            // In `E'…'`, a backslash escapes the next character.
             text @ [b'e' | b'E', b'\'', ..] => quoted_length(&text[1..], true).map(|length| length + 1),
+
+            // `$tag$` opens a quoted text that ends at the same tag. Without the second `$`, the token is a parameter
+            // such as `$1`.
             [b'$', ..] => match 1 + word_length(&rest[1..]) {
                 name if rest[name..].starts_with('$') => {
                     rest[name + 1..].find(&rest[..=name]).map(|at| at + 2 * (name + 1))

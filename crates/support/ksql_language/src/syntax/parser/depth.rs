@@ -36,6 +36,8 @@ pub(super) fn check(tokens: &[Placed]) -> Result<()> {
     tokens.split(|placed| placed.token == Token::Symbol(";")).try_for_each(statement)
 }
 
+/// Estimates the height of one statement's syntax tree from its tokens, and fails if that exceeds the limits. A level
+/// is the contents of one pair of brackets or of one CASE, and `enclosing` is the stack of open levels.
 fn statement(tokens: &[Placed]) -> Result<()> {
     let (mut enclosing, mut level) = (Vec::new(), Level::default());
     let mut previous = &Token::End;
@@ -55,6 +57,7 @@ fn statement(tokens: &[Placed]) -> Result<()> {
             enclosing_operators -= level.operators;
             level.inner = level.inner.max(closed.height);
         } else if is(&[",", "WHEN"]) {
+            // The items of a list are siblings, so the count starts again for each.
             (level.operators, level.inner) = (0, 0);
         } else if is(&["SELECT", "JOIN", "EXPLAIN"]) {
             queries += 1;

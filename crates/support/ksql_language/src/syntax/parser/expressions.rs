@@ -49,6 +49,8 @@ impl Parser {
         self.predicate()
     }
 
+    /// Parses a value with the comparisons and tests that follow it: IS, BETWEEN, IN and LIKE. `words` and `one_of`
+    /// consume the keywords that they match, whereas `is_words` and `is_symbol` only look.
     fn predicate(&mut self) -> Result<Expression> {
         let mut left = self.value()?;
         loop {
@@ -240,7 +242,8 @@ impl Parser {
         Ok(inside)
     }
 
-    /// Parses an expression that starts with a keyword or an unquoted name. `word` is the next token in upper case.
+    /// Parses an expression that starts with a keyword or an unquoted name. `word` is the next token in upper case,
+    /// and `at` is its offset in the text.
     fn word(&mut self, word: &str, at: usize) -> Result<Expression> {
         let follows = |symbol: &'static str| *self.peek_after(1) == Token::Symbol(symbol);
         match word {
@@ -323,7 +326,8 @@ impl Parser {
         Ok(Expression::Case { operand, whens, otherwise })
     }
 
-    /// Parses a function call. The next two tokens are its name and the opening parenthesis.
+    /// Parses a function call. The next two tokens are its name and the opening parenthesis. `at` is the name's offset
+    /// in the text.
     fn call(&mut self, name: &str, at: usize) -> Result<Expression> {
         if super::RESERVED.contains(&name) && !["LEFT", "RIGHT"].contains(&name) {
             return Err(self.unexpected("an expression"));

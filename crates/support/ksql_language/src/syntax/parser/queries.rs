@@ -11,6 +11,8 @@ use crate::syntax::statement::{
 };
 
 impl Parser {
+    /// Parses a query, from an optional WITH to its last clause. `words` consumes keywords if they come next, and
+    /// returns whether it did.
     pub fn query(&mut self) -> Result<Query> {
         let named = if self.words("WITH") {
             self.list(|parser| {
@@ -270,6 +272,7 @@ impl Parser {
         number.checked_mul(unit).ok_or_else(|| Error::syntax(at, "the time is too long"))
     }
 
+    /// Parses what follows the keyword WINDOW, such as `TUMBLING (SIZE 1 MINUTE, GRACE PERIOD 5 SECONDS)`.
     fn window(&mut self) -> Result<WindowClause> {
         // A window's name is accepted and ignored.
         let kinds = ["TUMBLING", "HOPPING", "SESSION"];

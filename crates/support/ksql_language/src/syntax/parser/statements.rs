@@ -7,6 +7,7 @@ use crate::syntax::lexer::Token;
 use crate::syntax::statement::{Assert, Create, CreateFunction, Kind, Setting, Settings, Show, Statement};
 
 impl Parser {
+    /// Parses one statement. `words` and `one_of` consume the keywords that they match, whereas `is_words` only looks.
     pub fn statement(&mut self) -> Result<Statement> {
         if self.is_words("SELECT") || self.is_words("WITH") {
             return Ok(Statement::Select(self.query()?));
@@ -57,6 +58,8 @@ impl Parser {
                 Ok(Statement::Define { name, value: self.string("the value in quotes")? })
             }
             "UNDEFINE" => self.variable().map(Statement::Undefine),
+
+            // The remaining verb is ASSERT.
             _ => self.assert().map_err(|error| error.at(start)),
         }
     }
@@ -86,6 +89,7 @@ impl Parser {
         }
     }
 
+    /// Parses what follows CREATE: a type, a function, a connector, a stream or a table.
     fn create(&mut self) -> Result<Statement> {
         if self.words("TYPE") {
             let if_not_exists = self.words("IF NOT EXISTS");
@@ -101,6 +105,8 @@ impl Parser {
 
         if self.is_words("SOURCE CONNECTOR") || self.is_words("SINK CONNECTOR") {
             let is_source = self.words("SOURCE");
+
+            // This skips CONNECTOR after a consumed SOURCE, or else both SINK and CONNECTOR.
             self.advance();
             if !is_source {
                 self.advance();
@@ -112,6 +118,7 @@ impl Parser {
             return Ok(Statement::CreateConnector { is_source, name, if_not_exists, settings });
         }
 
+        // SOURCE before STREAM or TABLE is a modifier. `kind_of_source` reads which of the two is created.
         let is_source = self.words("SOURCE");
         let kind = self.kind_of_source()?;
         let if_not_exists = self.words("IF NOT EXISTS");
@@ -294,6 +301,7 @@ impl Parser {
         Ok(Statement::Print { topic, from_beginning, interval: interval.max(1), limit })
     }
 
+    /// Parses what follows SHOW or LIST. ALL has an effect only before TOPICS.
     fn show(&mut self) -> Result<Show> {
         let all = self.words("ALL");
         let found = self.one_of(&[
