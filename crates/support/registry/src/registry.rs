@@ -93,7 +93,7 @@ impl Version {
 }
 
 impl Registry {
-    /// Applies a record of the topic.
+    /// Applies a record of the topic. A `value` of `None` is a tombstone.
     pub(crate) fn apply(&mut self, key: Key, value: Option<&str>) -> serde_json::Result<()> {
         // Karapace writes an empty value in place of a null.
         let value = value.filter(|value| !value.is_empty());
@@ -105,7 +105,8 @@ impl Registry {
                     self.subjects.remove(&subject);
                 }
 
-                // A schema is removed with the last version in its context that has its id.
+                // A schema is removed with the last version in its context that has its id. Soft-deleted versions
+                // count too, hence the `true`.
                 let context = split(&subject).0;
                 if let Some(Registered { id, .. }) = removed
                     && !self
@@ -142,6 +143,9 @@ impl Registry {
                 let ModeValue { mode } = serde_json::from_str(value)?;
                 self.modes.insert(subject, mode);
             }
+
+            // `DeleteSubject` soft-deletes all versions up to the given one, and `ClearSubject` removes the
+            // soft-deleted versions.
             (Key::DeleteSubject { subject, .. }, Some(value)) => {
                 let DeleteValue { version, .. } = serde_json::from_str(value)?;
                 let versions =
@@ -154,6 +158,8 @@ impl Registry {
                 }
                 self.subjects.retain(|_, versions| !versions.is_empty());
             }
+
+            // A NOOP record with a subject carries state of the allocation of ids.
             (Key::Noop { subject: Some(subject), .. }, Some(value)) => self.ids.apply(&subject, value)?,
             (Key::DeleteSubject { .. } | Key::Noop { .. } | Key::Context {}, _) => {}
         }

@@ -67,6 +67,7 @@ impl SchemaRegistry {
             }
         };
 
+        // The mark is a record without effect. A writer appends it and reads it back, to know that it has caught up.
         let mark = (r#"{"keytype":"NOOP","magic":0}"#.into(), "{}".into());
         let options = options.map(|Options { client, topic, replication_factor }| JournalOptions {
             client,

@@ -146,13 +146,17 @@ impl BatchCheck<'_> {
     async fn on_current_state(&self, deadline: Instant) -> Result<Verdict> {
         let scan =
             |effort, time_limit| Scan { check: self, effort, time_limit, known: BTreeMap::new() }.run();
+
+        // A small batch is first checked on the runtime's own thread. If that gives no verdict, the heavy check
+        // follows.
         if self.batch.len() <= LIGHT_BATCH_BYTES_MAX
             && let Scanned::Verdict(verdict) = scan(Effort::Light, TimeLimit::until(deadline))?
         {
             return Ok(verdict);
         }
 
-        // A heavy check starts in the quick lane. If its time there runs out, it starts again in the slow lane.
+        // A heavy check runs off the runtime's threads. Each lane limits how many checks run at once. A check starts
+        // in the quick lane. If its time there runs out, it starts again in the slow lane.
         let of_topic = permits::of_topic(self.topic);
         let _of_topic = acquire(&of_topic, deadline).await?;
         let quick = acquire(&permits::QUICK_LANE, deadline).await?;
@@ -166,6 +170,9 @@ impl BatchCheck<'_> {
         match scanned {
             Scanned::Verdict(verdict) => Ok(verdict),
             Scanned::TooHeavy => Ok(Verdict::TooLarge),
+
+            // A single record that takes this long is invalid. Otherwise running out of time is no verdict on the
+            // batch.
             Scanned::OutOfTime { index, in_record } if in_record >= RECORD_DURATION_MAX => {
                 let seconds = RECORD_DURATION_MAX.as_secs();
                 let reason = format!("checking it against its schema takes more than {seconds} s");
@@ -200,6 +207,8 @@ struct Scan<'a> {
 }
 
 impl Scan<'_> {
+    /// Checks each record of the batch. `TooHeavy` means that the batch needs more than this scan's effort allows.
+    /// Beyond `BAD_RECORDS_MAX`, bad records are only counted.
     fn run(mut self) -> Result<Scanned> {
         let limit = match self.effort {
             Effort::Light => LIGHT_BATCH_BYTES_MAX,
@@ -242,7 +251,8 @@ impl Scan<'_> {
         }))
     }
 
-    /// Checks a record's key or value, unless that part is null or has no strategy.
+    /// Checks a record's key or value, unless that part is null or has no subject name strategy, which means that it
+    /// is not validated.
     fn part(&mut self, record: &Record, part: Part) -> Result<(), Objection> {
         let (strategy, data) = match part {
             Part::Key => (self.check.key, &record.key),
@@ -266,12 +276,16 @@ impl Scan<'_> {
         }
 
         let Expected { schema, id, subject, .. } = &self.known[&key];
+
+        // The patterns of a JSON Schema can take long, so they are left to the heavy check.
         if schema.is_json() && self.effort == Effort::Light {
             return Err(Objection::TooHeavy);
         }
         let time_limit = self.time_limit;
         let checked =
             interruptible(move || time_limit.is_exceeded(Instant::now()), || schema.check(data, frame));
+
+        // The outer error is an interruption, and the inner one a mismatch with the schema.
         checked.map_err(|_| Objection::OutOfTime)?.map_err(|problem| {
             let reason = format!("the {part} does not match schema {id} of the subject {subject}: {problem}");
             Objection::Invalid(Fault::InvalidBody, reason)

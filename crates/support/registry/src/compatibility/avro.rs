@@ -30,6 +30,8 @@ fn explain(reader: &Schema, writer: &Schema, path: &str) -> Vec<String> {
         {
             return Vec::new();
         }
+
+        // Any branch of the writer's union may occur, so the reader must read each of them.
         (_, _, Schema::Union(union)) => {
             return union.variants().iter().flat_map(|branch| explain(reader, branch, path)).collect();
         }

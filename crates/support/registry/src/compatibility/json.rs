@@ -44,8 +44,11 @@ fn resolved<'a>(schema: &Json, (root, named): Document<'a>) -> Option<(&'a Json,
     Some((root.pointer(pointer)?, (root, named)))
 }
 
-/// Compares two subschemas, following their references. Each pair that is reached through a reference is compared
-/// once.
+/// Compares two subschemas, following their references, and adds each incompatibility to `problems`. Each pair that is
+/// reached through a reference is compared once.
+///
+/// `roots` has the reader's document (`.0`), the writer's document (`.1`) and the progress of the whole check (`.2`).
+/// Here and below, `new` is the reader and `old` the writer.
 fn compare(
     reader: &Json,
     writer: &Json,
@@ -55,6 +58,8 @@ fn compare(
     problems: &mut Vec<String>,
 ) {
     let progress = roots.2;
+
+    // Excessive depth uses up all the steps, which ends the whole check.
     progress.steps.update(|steps| steps + if depth > DEPTH_MAX { STEPS_MAX } else { 1 });
     if progress.steps.get() > STEPS_MAX {
         return;
@@ -70,6 +75,7 @@ fn compare(
         return problems.extend(known.clone());
     }
 
+    // While a pair is being compared it has no problem, which ends a recursion. Afterwards it keeps its first problem.
     progress.pairs.borrow_mut().insert(pair.clone(), None);
     let (new, old) = (new.unwrap_or((reader, roots.0)), old.unwrap_or((writer, roots.1)));
     let before = problems.len();
@@ -126,6 +132,8 @@ fn compare_keywords(
         }
         return;
     }
+
+    // Nothing can be wrong if the reader accepts every value, or if the writer accepts none.
     if is_open(reader) || writer == &Json::Bool(false) {
         return;
     }
@@ -145,6 +153,7 @@ fn compare_keywords(
 
     // Bounds on numbers, lengths and counts.
     for keyword in UPPER.iter().chain(LOWER) {
+        // Lower bounds are negated, so that a smaller number is always the narrower bound.
         let sign = if UPPER.contains(keyword) { 1.0 } else { -1.0 };
         let number = |schema: &Map<String, Json>| {
             schema.get(*keyword).and_then(Json::as_f64).map(|number| number * sign)
@@ -231,6 +240,8 @@ fn combinations(
             old.iter().all(|old| new.iter().any(|new| fits(new, old)))
         }
         (Some((_, new)), _) => new.iter().any(|new| fits(new, &whole)),
+
+        // The writer's `allOf` only narrows what its other keywords accept, and those have already been compared.
         (None, Some(("allOf", _))) => true,
         (None, Some((_, old))) => {
             let reader = Json::Object(new.clone());

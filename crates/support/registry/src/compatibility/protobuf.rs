@@ -75,6 +75,7 @@ fn message(new: &MessageDescriptor, old: &MessageDescriptor, path: &str, problem
     for old in old.fields() {
         let path = format!("{path}/{}", old.number());
         let Some(new) = new.get_field(old.number()) else {
+            // A field may be removed from a oneof only together with the whole oneof.
             if old.containing_oneof().is_some_and(|oneof| !is_gone(&oneof, new)) {
                 problems.push(format!("ONEOF_FIELD_REMOVED at {path}"));
             }
@@ -87,6 +88,9 @@ fn message(new: &MessageDescriptor, old: &MessageDescriptor, path: &str, problem
         if !is_wire_compatible(&new.kind(), &old.kind()) {
             problems.push(format!("FIELD_KIND_CHANGED at {path}"));
         }
+
+        // A change between the explicit labels, such as `optional` and `repeated`, is harmless only for
+        // length-delimited types.
         let labels = label(&new).zip(label(&old));
         if labels.is_some_and(|(new, old)| new != old)
             && !matches!(old.kind(), Kind::String | Kind::Bytes | Kind::Message(_))

@@ -29,13 +29,16 @@ impl Registry {
         config.into_iter().chain(mode).map(Change::delete)
     }
 
-    /// Soft-deletes a version, or permanently deletes a soft-deleted one.
+    /// Soft-deletes a version, or permanently deletes a soft-deleted one. Returns the version's number and the records
+    /// to write.
     pub(crate) fn delete_version(
         &self,
         subject: &str,
         version: Version,
         permanent: bool,
     ) -> Result<(i32, Vec<Change>)> {
+        // The last argument of `version` and `versions` includes soft-deleted versions. The error codes are
+        // Confluent's.
         if let Version::Number(number) = version
             && !permanent
             && self.version(subject, version, true)?.deleted
@@ -60,6 +63,8 @@ impl Registry {
                 ),
             )),
             (true, true) => {
+                // The id is retired, so that it is never allocated again. The subject's settings go with its last
+                // version.
                 let mut changes = [self.retire_ids([registered.id]), vec![Change::delete(key)]].concat();
                 if self.versions(subject, true).len() == 1 {
                     changes.extend(self.delete_settings(subject));

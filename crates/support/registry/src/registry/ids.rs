@@ -62,6 +62,8 @@ impl Registry {
 
     /// Returns an unused id, and the record that reserves the id if the schema's own record does not.
     pub(super) fn allocate_id(&self) -> Result<(i32, Option<Change>)> {
+        // After a restore or a failover the topic may lack ids that are in use, so `LOSS_MARGIN` ids are skipped, once
+        // for each such event. The returned record notes that the skip has happened.
         for (subject, loss) in [(RESTORE, &self.ids.restore), (FAILOVER, &self.ids.failover)] {
             if loss.latest != loss.skipped_after
                 && let Some(latest) = &loss.latest

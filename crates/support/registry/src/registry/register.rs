@@ -205,6 +205,8 @@ impl Registry {
 
     /// Returns the version that has the schema, and the records to write if it is new.
     pub(crate) fn register(&self, subject: &str, request: &Request) -> Result<(SchemaValue, Vec<Change>)> {
+        // An id or version that is not positive counts as absent. The `false` in `find` and `versions` leaves out
+        // soft-deleted versions.
         let (id, version) = (request.id.filter(|id| *id > 0), request.version.filter(|version| *version > 0));
         let imports = self.mode(Some(subject)) == Mode::Import;
         if let Ok(found) = self.find(subject, request, false)
@@ -234,9 +236,13 @@ impl Registry {
 
         // Choose the id: the requested one, that of an equal schema in this context, or a new one.
         let new = self.candidate(subject, request)?;
+
+        // The contract is the schema's metadata and rules.
         let contract =
             if imports { request.contract.clone() } else { self.contract(subject, &request.contract) };
         let is_same = |stored: &Stored| stored.contract == contract && self.is_same(&new, stored);
+
+        // Of several equal schemas, the one most like the request wins, and then the one with the lowest id.
         let same = || {
             self.schemas
                 .iter()
@@ -258,7 +264,8 @@ impl Registry {
             None => self.formatted(new.context, &new.definition, false),
         };
 
-        // Choose the version. Only an import may give a version other than the next.
+        // Choose the version. Only an import may give a version other than the next. Soft-deleted versions keep their
+        // numbers.
         let all = self.versions(subject, true);
         let next = all.last().map_or(1, |registered| registered.version.saturating_add(1));
         let version = version.unwrap_or(next);

@@ -59,6 +59,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Replaces the first use of each referenced type with its definition, and a repeated definition with its name.
+    /// `namespace` is that of the enclosing type.
     fn inline(&mut self, schema: &mut Json, namespace: &str, depth: usize) -> Result<()> {
         if depth > DEPTH_MAX {
             return Err(Error::invalid_schema(format!("resolved, it is more than {DEPTH_MAX} levels deep")));
@@ -68,6 +69,8 @@ impl<'a> Resolver<'a> {
             // A name without a dot may also mean a type without a namespace.
             let is_known = |name: &String| self.defined.contains(name) || self.available.contains_key(name);
             let name = [full_name(used, namespace), used.to_owned()].into_iter().find(is_known);
+
+            // A primitive type, and a type that is already defined, stays a name.
             let Some(name) = name.filter(|name| !self.defined.contains(name)) else { return Ok(()) };
             *schema = self.available[&name].clone();
             if namespace_of(&name) != namespace {
@@ -85,7 +88,8 @@ impl<'a> Resolver<'a> {
         for branch in schema.as_array_mut().into_iter().flatten() {
             self.inline(branch, namespace, depth + 1)?;
         }
-        // The `type` of a named schema is a keyword.
+        // The `type` of a named schema is a keyword. So for such a schema the first of `CHILDREN`, which is `type`, is
+        // skipped.
         for child in &CHILDREN[usize::from(name.is_some())..] {
             if let Some(child) = schema.get_mut(child) {
                 self.inline(child, namespace, depth + 1)?;

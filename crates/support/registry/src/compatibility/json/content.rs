@@ -48,6 +48,9 @@ fn other(schema: &Schema, name: &str) -> Json {
     found.map_or_else(|| rest(schema, OTHER_PROPERTIES), |(_, schema)| schema.clone())
 }
 
+/// Compares the properties of the reader's schema (`new`) with those of the writer's (`old`). `compare_part` compares
+/// two subschemas. A property that only one side lists is compared with what the `other` side applies to unlisted
+/// properties.
 fn properties(new: &Schema, old: &Schema, path: &str, compare_part: Compare<'_>, problems: &mut Vec<String>) {
     let property =
         |schema: &Schema, name: &str| schema.get("properties").and_then(|all| all.get(name)).cloned();
