@@ -26,6 +26,8 @@ pub fn identity(file: &FileDescriptor) -> String {
     source(file, Oneofs::Last)
 }
 
+/// Returns the text of a file. `oneofs` says whether a message's oneofs stay where they are declared, or follow its
+/// other fields.
 fn source(file: &FileDescriptor, oneofs: Oneofs) -> String {
     let mut lines =
         vec![format!("syntax = \"proto{}\";", if file.syntax() == Syntax::Proto3 { 3 } else { 2 })];
@@ -71,6 +73,8 @@ fn block(keyword: &str, name: &str, body: Lines) -> Lines {
     [format!("{keyword} {name} {{")].into_iter().chain(body).chain(["}".to_owned()]).collect()
 }
 
+/// Returns the lines of a message with its nested types. `oneofs` says whether its oneofs stay where they are
+/// declared, or follow its other fields.
 fn message(descriptor: MessageDescriptor, oneofs: Oneofs) -> Lines {
     let mut body = statements(&descriptor.options());
     body.extend(
@@ -102,6 +106,8 @@ fn message(descriptor: MessageDescriptor, oneofs: Oneofs) -> Lines {
     {
         match member.containing_oneof().filter(|oneof| !oneof.is_synthetic()) {
             None => body.push(line(&member)),
+
+            // A oneof is printed once, with all its members, at its first member.
             Some(oneof) if oneof.fields().next() == Some(member) => {
                 let members = statements(&oneof.options())
                     .into_iter()
@@ -152,7 +158,9 @@ fn extension(descriptor: ExtensionDescriptor) -> Lines {
     block("extend", &format!(".{}", descriptor.containing_message().full_name()), vec![line])
 }
 
+/// Returns the declaration of a field, with its options.
 fn field(descriptor: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage, syntax: Syntax) -> String {
+    // A map is described as a repeated entry message, in which field 1 is the key and field 2 the value.
     let map = kind.as_message().filter(|entry| entry.is_map_entry()).and_then(|entry| {
         Some(format!(
             "map<{}, {}>",
@@ -171,6 +179,7 @@ fn field(descriptor: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessag
         Label::Optional => "",
     };
 
+    // `false` writes the options as `name = value`, and not in the form for nested options.
     let mut options = entries(options, false);
     options.extend(descriptor.default_value.as_ref().map(|value| match kind {
         Kind::String => format!("default = {}", quoted(value)),
