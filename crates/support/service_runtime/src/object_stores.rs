@@ -81,6 +81,7 @@ impl S3Options {
         self.builder_in(variables())
     }
 
+    /// Returns a builder for the bucket. `variables` are those of the environment, which the options override.
     fn builder_in(self, mut variables: Variables) -> Result<AmazonS3Builder, ConfigError> {
         let access_key = match self.access_key {
             Some(own) => Some(own),
@@ -92,6 +93,8 @@ impl S3Options {
                 found => found?,
             },
         };
+
+        // A session token from the environment must not mix with a key from the settings or a profile.
         if access_key.is_some() {
             variables = without_token(variables);
         }

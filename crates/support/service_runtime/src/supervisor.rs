@@ -170,6 +170,7 @@ pub fn run(
         .build()?;
 
     let result = runtime.block_on(panics::catch(async {
+        // Starting the service returns the future that closes it. That future is awaited however the run ends.
         let mut close = None;
         let run = async {
             close = Some(service.start(register(listener)?).await.map_err(io::Error::other)?);
@@ -241,6 +242,9 @@ impl Supervised {
             let started = Instant::now();
             let error = match runner.run(&*self.service, &self.listener, self.stopped.clone()) {
                 Ok(()) => return,
+
+                // The service's state topic was replaced or truncated. That is no failure, so the service restarts
+                // without a backoff.
                 Err(error) if StaleState::is_cause_of(&error) => continue,
                 Err(error) => error,
             };
@@ -250,6 +254,8 @@ impl Supervised {
                 if started.elapsed() > 2 * BACKOFF_MAX { BACKOFF_MIN } else { BACKOFF_MAX.min(2 * backoff) };
             tracing::error!(service = self.name, %error, ?backoff, "the service failed and will restart");
             let reason = format!("{} is restarting: {error}", self.name);
+
+            // During the backoff, requests get the status 503. If they cannot be answered, the thread only sleeps.
             let pause = async { timeout(backoff, self.refuse_requests(reason)).await.unwrap_or(Ok(())) };
             if self.unless_stopped(pause).is_err() {
                 std::thread::sleep(backoff);

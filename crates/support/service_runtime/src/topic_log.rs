@@ -52,6 +52,8 @@ impl Reader {
         let partitions = consumer.partitions_of(topic).await?;
         let identity = TopicIdentity::new(consumer.cluster(), topic);
         consumer.assign(partitions)?;
+
+        // An empty list stands for all assigned partitions.
         consumer.seek_to_beginning(&[])?;
 
         let ((sender, positions), wake) = (watch::channel(Positions::new()), Arc::new(Notify::new()));
@@ -67,6 +69,8 @@ impl Reader {
                 topic = identity.name,
                 "the state topic was {change}, so this service must restart"
             );
+
+            // This ends the service's run, so that its supervisor starts it again with fresh state.
             crate::supervisor::report_stale_state();
         })
         .abort_handle();
@@ -125,7 +129,8 @@ fn cached_id(cluster: &Cluster, name: &str) -> Option<TopicId> {
 }
 
 /// Replays the consumer's records and publishes its positions. Returns once the topic has been replaced, so that no
-/// record of the new topic is replayed.
+/// record of the new topic is replayed. `wake` interrupts the long poll, so that the positions are published at once.
+/// Records without a key are skipped.
 async fn follow(
     mut consumer: Consumer,
     identity: &TopicIdentity,

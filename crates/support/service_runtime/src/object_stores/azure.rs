@@ -22,6 +22,8 @@ pub fn azure(settings: &Azure) -> Result<MicrosoftAzureBuilder, ConfigError> {
         (None, Some(token)) => {
             MicrosoftAzureBuilder::new().with_config(AzureConfigKey::SasKey, token.expose())
         }
+
+        // Without a key or a token, the credentials come from the environment.
         (None, None) => MicrosoftAzureBuilder::from_env().with_use_emulator(false),
         _ => return Err(invalid("set either an Azure account key or a SAS token")),
     };
@@ -40,6 +42,8 @@ pub fn azure(settings: &Azure) -> Result<MicrosoftAzureBuilder, ConfigError> {
         builder =
             builder.with_endpoint(endpoint_url("Azure", endpoint)?.as_str().trim_end_matches('/').to_owned());
     }
+
+    // `Connector(None)` selects the default HTTP client for object stores.
     Ok(builder
         .with_http_connector(Connector(None))
         .with_account(account)

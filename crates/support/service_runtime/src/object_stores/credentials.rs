@@ -74,6 +74,8 @@ pub(super) fn of_profile(variables: &Variables) -> Result<Option<AccessKey>, Con
 
     let unusable =
         |why: &dyn fmt::Display| ConfigError(format!("the AWS profile {name:?} (AWS_PROFILE): {why}"));
+
+    // These keys mark a profile that obtains its credentials from elsewhere.
     if let Some(key) = INDIRECT.iter().find(|key| profile.contains_key(**key)) {
         return Err(unusable(&format_args!("{key} is not supported; use static keys")));
     }

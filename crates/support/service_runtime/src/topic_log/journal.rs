@@ -177,7 +177,7 @@ impl Journal {
         let mut is_newest = false;
         let mut last_error = Error::Closed;
         for _ in 0..ATTEMPTS_MAX {
-            // Become the writer, and catch up by reading back a mark.
+            // Become the writer, and catch up by reading back a mark, which is a record without effect.
             if !is_newest && writer.is_none() {
                 self.check_topic().await?;
                 crate::topic_log::check_writable(&self.admin, &self.options.topic).await?;
@@ -196,6 +196,9 @@ impl Journal {
             };
 
             self.check_topic().await?;
+
+            // If a restore or a failover has been noticed only now, `decide` is asked again, because its decision may
+            // depend on that.
             if self.options.compacted && (self.notice_restore().await? || self.notice_failover().await?) {
                 continue;
             }
@@ -207,6 +210,9 @@ impl Journal {
                     Err(error) if error.code() == Some(ErrorCode::MESSAGE_TOO_LARGE) => {
                         return Err(error.into());
                     }
+
+                    // A failed append discards the writer, which may have been fenced. The next attempt takes over
+                    // again.
                     Err(error) => {
                         last_error = error;
                         is_newest = false;
