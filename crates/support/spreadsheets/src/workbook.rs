@@ -87,6 +87,8 @@ fn choose(
     }
 
     let names = sheets.iter().map(|sheet| sheet.name.as_str()).collect::<Vec<_>>().join(", ");
+
+    // The second element says that no other sheet has data.
     match (filled.pop(), filled.is_empty(), wanted) {
         (Some(grid), true, _) => Ok(grid.into_rows()),
         (Some(_), false, _) => Err(format!("several sheets have data; choose one of {names}")),
@@ -104,6 +106,8 @@ struct Grid {
 }
 
 impl Grid {
+    /// Stores a cell's value as text. `row` and `column` count from 0. A blank cell is left out, and a cell with an
+    /// error fails.
     fn set(&mut self, row: usize, column: usize, value: &Data) -> Result<()> {
         let text = match value {
             Data::Error(error) => {
@@ -119,6 +123,7 @@ impl Grid {
                 time.as_duration().map_or_else(|| time.to_string(), |duration| duration.to_string())
             }
             Data::DateTime(time) => match time.as_datetime() {
+                // Excel stores a time as a number of days, so a number below 1 is a time of day without a date.
                 Some(at) if time.as_f64() < 1.0 => at.time().to_string(),
                 Some(at) if at.time() == NaiveTime::MIN => at.date().to_string(),
                 Some(at) => format!("{}T{}", at.date(), at.time()),
@@ -131,6 +136,8 @@ impl Grid {
         }
 
         let cells = self.rows.entry(row).or_default();
+
+        // The empty cells to the left count towards the limit too, because they are stored.
         self.cells += (column + 1).saturating_sub(cells.len());
         if self.cells > CELLS_MAX {
             return Err(format!("the sheet has more than {CELLS_MAX} cells"));
