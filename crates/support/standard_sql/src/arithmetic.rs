@@ -50,8 +50,8 @@ pub(crate) const NUMERIC: &str = "to_numeric";
 /// Converts an argument of `generate_series` to the types that DataFusion's accepts.
 pub(crate) const SERIES_BOUND: &str = "series_bound";
 
-/// Returns the functions that the syntax rewrites put around arguments and results. Each is a cast whose target
-/// depends on the argument's type.
+/// Returns the functions that the syntax rewrites put around arguments and results. Each takes one argument, and is a
+/// cast whose target depends on the argument's type. 76 is the greatest precision of a `Decimal256`.
 pub(crate) fn conversions() -> [ScalarUDF; 6] {
     let conversion = |name, target: fn(&DataType) -> DataType| {
         columnar(
@@ -82,6 +82,8 @@ pub(crate) fn conversions() -> [ScalarUDF; 6] {
             DIVISIBLE,
             |kind| if kind.is_integer() { DataType::Decimal128(20, 0) } else { kind.clone() },
         ),
+        // DataFusion adds four digits to the precision and the scale of an average. So the average has at least one
+        // more decimal place than a quotient, which `ROUNDED_AVERAGE` rounds away.
         conversion(AVERAGED, |kind| match kind.is_decimal() || kind.is_integer() {
             true => DataType::Decimal256(72, scale(kind).max(QUOTIENT_SCALE - 3)),
             false => kind.clone(),
@@ -379,7 +381,7 @@ fn round_ties_even() -> ScalarUDF {
 #[derive(Debug)]
 pub(crate) struct CheckedArithmetic;
 
-/// Replaces one operator or cast by its checked form, if it needs one.
+/// Replaces one operator or cast by its checked form, if it needs one. A checked operator fails on an overflow.
 pub(crate) fn rewrite(expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let is_integer = |operand: &Expr| operand.get_type(schema).is_ok_and(|kind| kind.is_integer());
     let is_double = |operand: &Expr| operand.get_type(schema).is_ok_and(|kind| kind == DataType::Float64);

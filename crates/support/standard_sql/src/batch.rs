@@ -172,6 +172,8 @@ fn from_values(values: &[Value], kind: &SqlType) -> Result<ArrayRef> {
         )),
         SqlType::Array(item) => {
             let lists = values.iter().map(|value| value.as_array().map_or(&[][..], |items| items));
+
+            // `true` makes the items nullable.
             Arc::new(ListArray::try_new(
                 datatypes::Field::new_list_field(arrow_type(item), true).into(),
                 OffsetBuffer::from_lengths(lists.clone().map(<[_]>::len)),
@@ -188,6 +190,8 @@ fn from_values(values: &[Value], kind: &SqlType) -> Result<ArrayRef> {
             let fields = map_fields(key, value);
             let offsets = OffsetBuffer::from_lengths(maps.map(<[_]>::len));
             let entries = StructArray::try_new(fields.clone(), pair, None)?;
+
+            // `false` says that the keys are not sorted.
             Arc::new(MapArray::try_new(map_entries(fields), offsets, entries, nulls(), false)?)
         }
         SqlType::Struct(fields) => {

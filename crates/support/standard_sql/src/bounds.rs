@@ -93,8 +93,8 @@ fn constant(expression: &Expr) -> Option<Value> {
 /// Returns the range to which a condition limits the column `name`.
 fn range(name: &str, condition: &Expr) -> RangeInclusive<i64> {
     let compared = |operator: Option<Operator>, other: &Expr| {
-        // `constant` rounds a timestamp down to milliseconds, so a time below the exact bound can still have the
-        // bound's millisecond.
+        // `step` is what `<` takes off the bound. It is 0 for a timestamp: `constant` rounds a timestamp down to
+        // milliseconds, so a time below the exact bound can still have the bound's millisecond.
         let (number, step) = match constant(other) {
             Some(Value::Integer(number)) => (number.into(), 1),
             Some(Value::Bigint(number)) => (number, 1),

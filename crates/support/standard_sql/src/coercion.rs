@@ -66,6 +66,7 @@ fn read_decimal(operand: &mut Expr) {
 
 /// Converts operands that must have one type. `is_comparison` is false if one of the operands becomes the result.
 fn unify(mut operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
+    // If an operand has no type, nothing is converted, and the error is left to DataFusion.
     let Ok(kinds) = operands.iter().map(|operand| operand.get_type(schema)).collect::<Result<Vec<_>>>()
     else {
         return;
@@ -246,7 +247,9 @@ fn abbreviate_booleans(arguments: &mut [Expr], schema: &DFSchema) -> Result<()> 
     Ok(())
 }
 
-/// Checks and converts the operands of one expression.
+/// Checks and converts the operands of one expression. `unify` gets `true` if the operands are only compared, and
+/// `false` if the result is made of them. `compare_by_length` makes intervals compare by their length instead of field
+/// by field.
 fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     check_ordered(ordered_operands(&expression), schema)?;
 

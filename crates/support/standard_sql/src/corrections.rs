@@ -156,8 +156,11 @@ fn has_type(part: &Expr, kind: DataType, schema: &DFSchema) -> bool {
     part.get_type(schema).is_ok_and(|found| found == kind)
 }
 
-/// Corrects one expression, whose operands have been corrected.
+/// Corrects one expression, whose operands have been corrected. `opaque` wraps a value in a call that returns it
+/// unchanged, and that the optimizer cannot look into.
 fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    // `combines_lists` is a condition that only compares one value with constants, but is no plain IN. A guarding CASE
+    // is a boolean one that has a step which can fail.
     let combines_lists = matches!(listed(&expression), Some((_, false)));
     let is_double_window =
         matches!(expression, Expr::WindowFunction(_)) && has_type(&expression, DataType::Float64, schema);
@@ -199,9 +202,12 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
                 && call.params.order_by.is_empty()
                 && ["array_agg", "string_agg"].contains(&call.func.name()) =>
         {
+            // The order is ascending, with nulls last.
             call.params.order_by.push(call.params.args[0].clone().sort(true, false))
         }
         Expr::WindowFunction(call) => correct_window(call, is_double_window, schema),
+
+        // `finite` fails on an overflow, and on an argument outside the function's domain.
         Expr::ScalarFunction(call) if ["exp", "power", "acos", "asin"].contains(&call.name()) => {
             wrap(&mut expression, finite)
         }
@@ -283,6 +289,7 @@ fn correct_cast(expression: &mut Expr, schema: &DFSchema) -> Result<()> {
 fn correct_call(expression: &mut Expr, schema: &DFSchema) -> Result<()> {
     let Expr::ScalarFunction(call) = expression else { return Ok(()) };
     match (call.func.name(), &mut call.args[..]) {
+        // `positive` fails for zero and for negative numbers.
         ("ln" | "log" | "log10", numbers) => {
             for number in numbers {
                 wrap(number, positive);

@@ -37,7 +37,8 @@ fn splittable(aggregate: &Aggregate) -> Option<(Vec<AggregateFunction>, Expr)> {
     (has_count && !has_sets && calls.iter().all(fits)).then(|| (calls.clone(), value.clone()))
 }
 
-/// Builds the two groupings, and a projection that restores the names and types of the aggregate's columns.
+/// Builds the two groupings, and a projection that restores the names and types of the aggregate's columns. `calls`
+/// are the aggregate's calls, and `value` is the argument that those with DISTINCT share.
 fn split(aggregate: &Aggregate, calls: Vec<AggregateFunction>, value: Expr) -> Result<LogicalPlan> {
     let key_name = |index: usize| format!("__key_{index}");
     let keys = Vec::from_iter((0..aggregate.group_expr.len()).map(|index| ident(key_name(index))));

@@ -89,6 +89,7 @@ impl From<ParserError> for Error {
 }
 
 impl From<DataFusionError> for Error {
+    /// Gives an error of DataFusion the nearest SQLSTATE of PostgreSQL, and shortens its message to 1000 bytes.
     fn from(error: DataFusionError) -> Self {
         let root = error.find_root();
         // DataFusion's limit on the size of spill files has no error type of its own.
@@ -99,6 +100,8 @@ impl From<DataFusionError> for Error {
             return Self::unsupported(construct);
         }
 
+        // In order, the codes mean: undefined column, ambiguous column, syntax error, syntax error or access rule
+        // violation, feature not supported, insufficient resources, data exception, and internal error.
         let code = match root {
             DataFusionError::External(inner) if let Some(original) = inner.downcast_ref::<Self>() => {
                 return original.clone();

@@ -54,6 +54,7 @@ impl Graft {
     /// Puts the operators of `right` on top of the plan, from the bottom up. Returns the expression that computes each
     /// column of `right`.
     fn add(&mut self, right: &LogicalPlan) -> Result<Vec<Expr>> {
+        // The leaf of a subquery without FROM has no columns.
         let Some(input) = right.inputs().pop() else { return Ok(Vec::new()) };
         let mut values = self.add(input)?;
         match right {
@@ -81,6 +82,8 @@ impl Graft {
                 for (index, _) in &unnest.list_type_columns {
                     let column = Column::from_name(format!("__element_{}", all.len()));
                     let mut array = std::mem::replace(&mut values[*index], Expr::Column(column.clone()));
+
+                    // An outer join keeps the row of an empty array, so that array gets one null element.
                     if self.is_outer {
                         array = or_null_element(array, self.plan.schema())?;
                     }
@@ -94,6 +97,8 @@ impl Graft {
                 let arrays = LogicalPlanBuilder::from(project(std::mem::take(&mut self.plan), all)?);
                 self.plan = arrays.unnest_columns_with_options(unnested, options)?.build()?;
             }
+
+            // Any other operator passes its columns on unchanged.
             _ => {}
         }
         Ok(values)

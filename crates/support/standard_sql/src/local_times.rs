@@ -157,7 +157,9 @@ impl Scope<'_> {
         self.call(functions::add(), arguments)
     }
 
-    /// Makes a function of times work in the session's zone. `result` is the type of the call.
+    /// Makes a function of times work in the session's zone. `result` is the type of the call. `functions::local`
+    /// converts an instant to its local time, `functions::instant` does the opposite, and `read` and `write` convert
+    /// from and to text.
     fn rewrite_call(&self, mut call: ScalarFunction, result: &DataType) -> Expr {
         match (call.func.name(), &mut call.args[..]) {
             ("current_date" | "current_time", _) => {
@@ -172,6 +174,8 @@ impl Scope<'_> {
                 self.wrap_instants(values, functions::local);
                 return self.call(functions::instant(), vec![Expr::ScalarFunction(call)]);
             }
+
+            // The seconds since the epoch do not depend on the zone.
             ("date_part", [field, _]) if *field == lit("epoch") => {}
             ("date_part" | "pg_date_part" | "age" | "to_date" | "to_local_time", values) => {
                 self.wrap_instants(values, functions::local)

@@ -52,10 +52,13 @@ impl SplitIntoPasses {
     /// Returns a copy of a hash join or final aggregate that has a partition for each pass and thread, or `None` if
     /// the operator stays as it is.
     fn split(&self, plan: &Plan) -> Result<Option<Plan>> {
+        // An operator with an ordered output or a row limit is not split.
         if plan.output_ordering().is_some() || plan.fetch().is_some() {
             return Ok(None);
         }
 
+        // `partitions` is `None` if the hash table fits in one pass. If the rows are already divided among threads,
+        // the passes must divide by the same keys, and those must be exactly the join's keys.
         if let Some(join) = plan.downcast_ref::<HashJoinExec>().filter(|join| !join.null_aware)
             && let Some(count) = self.partitions(plan, &join.left)?
             && let Some((left, right)) = match plan.output_partitioning().partition_count() {
@@ -73,6 +76,7 @@ impl SplitIntoPasses {
             return join.recompute_properties().build_exec().map(Some);
         }
 
+        // The same applies to a final hash aggregate whose input is repartitioned by its keys.
         if let Some(aggregate) = plan.downcast_ref::<AggregateExec>()
             && *aggregate.mode() == AggregateMode::FinalPartitioned
             && *aggregate.group_clustering_mode() == GroupClusteringMode::None

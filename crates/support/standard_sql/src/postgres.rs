@@ -90,6 +90,8 @@ fn size(value: &Value) -> usize {
 }
 
 impl Definition {
+    /// Returns DataFusion's function, which calls the body once for each row. `bytes_max` limits the size of the
+    /// results of one batch.
     fn build(self, bytes_max: usize) -> ScalarUDF {
         columnar(self.name, *self.arity.start(), self.returns, move |call| {
             let types = call
@@ -112,6 +114,8 @@ impl Definition {
 
                 let is_null = !self.takes_nulls && values.iter().any(Value::is_null);
                 let value = if is_null { Value::Null } else { (self.body)(&arguments)? };
+
+                // Only the memory that a value holds beyond its fixed size counts.
                 bytes += size(&value) - size_of::<Value>();
                 arguments.check_size(bytes)?;
                 results.push(value);

@@ -211,6 +211,8 @@ impl Rewriter {
 
         let output = columns(plan.schema());
         let names = NamePreserver::new(&plan);
+
+        // The host has the operator's inputs, to which the subqueries are joined as they are rewritten.
         let mut host = Host::of(&plan);
         let plan = plan.map_expressions(|expression| {
             let name = names.save(&expression);
@@ -330,6 +332,8 @@ impl Rewriter {
             filter(rows.clone(), correlation.iter().cloned().fold(condition, Expr::and))
                 .map(|rows| exists(Arc::new(rows)))
         };
+
+        // The result is unknown if the subquery has a null, or if the value is null and the subquery has any row.
         let is_unknown = has(item.clone().is_null())?.or(value.is_null().and(has(lit(true))?));
         Ok((has(binary_expr(outer.data, operator, item))?, is_unknown))
     }

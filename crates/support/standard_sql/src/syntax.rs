@@ -75,6 +75,8 @@ impl Statement {
         let tokens = tokens(sql)?;
         let has_word = |name: &&str| tokens.iter().any(|token| is_word(&token.token, name));
         let system_columns: Vec<_> = Self::SYSTEM_COLUMNS.into_iter().filter(has_word).collect();
+
+        // With one of these words, the statement may look a table up by its name or OID.
         let names_tables = [
             "regclass",
             "to_regclass",

@@ -97,7 +97,8 @@ pub(crate) fn has_times(plan: &LogicalPlan, index: usize, path: &[&str]) -> bool
     }
 }
 
-/// Like [`has_times`], for an expression over the columns of `inputs`.
+/// Like [`has_times`], for an expression over the columns of `inputs`: returns whether the expression, or its field at
+/// `path`, has the times of a source unchanged.
 fn is_time(expression: &Expr, inputs: &[&LogicalPlan], path: &[&str]) -> bool {
     // These functions return one of their inputs unchanged.
     const CHOOSING: [&str; 6] = ["min", "max", "lag", "lead", "first_value", "last_value"];
@@ -198,6 +199,8 @@ impl Scope<'_> {
         self.make_sortable(keys.iter_mut().map(|key| &mut key.expr));
     }
 
+    /// Makes one comparison, ordering or time function treat its ISO 8601 texts as instants. `make_sortable` gives a
+    /// text a prefix by which it sorts as its instant, and `without_sort_prefix` removes that prefix again.
     fn rewrite(&self, mut expression: Expr) -> Expr {
         use Operator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
         match &mut expression {

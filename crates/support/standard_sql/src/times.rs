@@ -248,6 +248,8 @@ pub(crate) fn timezone() -> ScalarUDF {
 
         let micros = cast(&cast(&times, &in_zone(UTC))?, &DataType::Int64)?;
         let micros = micros.as_primitive();
+
+        // A result without a zone is the local time of an instant. The other direction is found by inverting `local`.
         let converted =
             if *call.return_type() == TIMESTAMP { local(micros)? } else { instants_of(micros, local)? };
         Ok(cast(&converted, call.return_type())?.into())
@@ -290,6 +292,8 @@ fn read_interval(text: Expr, schema: &DFSchema) -> Result<Expr> {
 pub(crate) struct TypedOperators;
 
 impl ExprPlanner for TypedOperators {
+    /// Plans the operators whose meaning in PostgreSQL depends on the types of their operands. `Original` leaves an
+    /// operator to the next planner, perhaps with changed operands.
     fn plan_binary_op(
         &self,
         mut raw: RawBinaryExpr,

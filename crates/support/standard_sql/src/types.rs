@@ -173,6 +173,7 @@ pub(crate) fn source_type(kind: &DataType) -> SqlType {
         | Decimal64(digits, scale)
         | Decimal128(digits, scale)
         | Decimal256(digits, scale) => {
+            // A negative scale stands for zeros before the point, which become part of the precision.
             let zeros = u32::from(scale.min(&0).unsigned_abs());
             SqlType::decimal(u32::from(*digits) + zeros, *scale.max(&0) as u32)
         }

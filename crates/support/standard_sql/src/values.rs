@@ -48,8 +48,10 @@ pub(crate) fn interval(months: i32, days: i32, micros: i64) -> Value {
     Value::Struct([Value::Integer(months), Value::Integer(days), Value::Bigint(micros)].into())
 }
 
-/// Converts an array to values.
+/// Converts an array to values. `times` chooses how times and intervals are represented.
 pub(crate) fn values(array: &dyn Array, times: Times) -> Result<Vec<Value>> {
+    // Exact times are microseconds. `Exact` applies only outside structs and maps: inside them, a time has
+    // milliseconds, or is text if it has microseconds. `Stored`, the form of a view, is exact at every depth.
     let is_exact = matches!(times, Times::Exact | Times::Stored);
     let nested = if times == Times::Exact { Times::Nested } else { times };
     let is_text = |micros: i64| times == Times::Nested && micros % 1000 != 0;

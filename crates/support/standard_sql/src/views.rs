@@ -107,7 +107,8 @@ impl Lateness {
     }
 }
 
-/// Returns the columns and the plan of a materialized view.
+/// Returns the columns and the plan of a materialized view. `names` replace the names of the query's first columns.
+/// `lateness` is how late the records of its streams may be, if the view declares that.
 ///
 /// # Errors
 /// Those of [`describe`], and a construct that cannot be maintained.
@@ -120,6 +121,9 @@ pub fn plan(
     statement.is_materialized = true;
     let mut state = session::state(&statement, environment, Goal::Speed, RowWidth::DEFAULT)?;
     let written = logical_plan(&mut statement, environment, &state)?;
+
+    // Only the check matters here: it refuses a query whose expressions would grow too large when the optimizer
+    // inlines them.
     crate::size_limits::inlined_sizes(&written)?;
 
     // A view runs every subquery as a join, so the optimizer must not leave scalar subqueries to be computed ahead.

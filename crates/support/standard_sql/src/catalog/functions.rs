@@ -241,11 +241,13 @@ fn constant_functions(catalog: &Catalog) -> Vec<ScalarUDF> {
     all
 }
 
-/// Returns the functions that describe the object or the setting that their arguments name.
+/// Returns the functions that describe the object or the setting that their arguments name. The number after each name
+/// is the least number of arguments, and `row` has the arguments of one call.
 fn describing_functions(catalog: &Arc<Catalog>) -> Vec<ScalarUDF> {
     let text = |text: Option<String>| Ok(text.map_or(Value::Null, Value::text));
     vec![
         catalog.function("current_setting", 1, SqlType::String, Catalog::setting),
+        // `set_config` succeeds only if the setting already has the given value.
         catalog.function("set_config", 3, SqlType::String, |catalog, row| {
             let current = catalog.setting(&row[..1]).ok().filter(|current| *current == row[1]);
             current.ok_or_else(|| Error::new("0A000", "set_config cannot change a setting: use SET"))
@@ -269,6 +271,7 @@ fn describing_functions(catalog: &Arc<Catalog>) -> Vec<ScalarUDF> {
         catalog.function("pg_table_is_visible", 1, SqlType::Boolean, |catalog, row| {
             Ok(Value::Boolean(catalog.listing(&row[0]).is_none_or(|table| table.name.is_public())))
         }),
+        // The argument says whether the implicit schema `pg_catalog` is listed too.
         by_row("current_schemas", 1, SqlType::array(SqlType::String), |row| {
             let skipped = usize::from(row[0] != Value::Boolean(true));
             Ok(Value::Array([PG_CATALOG, PUBLIC][skipped..].iter().map(Value::text).collect()))
@@ -284,6 +287,7 @@ fn describing_functions(catalog: &Arc<Catalog>) -> Vec<ScalarUDF> {
             }))
         }),
         by_row("pg_size_pretty", 1, SqlType::String, move |row| text(row[0].as_i64().map(size_pretty))),
+        // Every user has USAGE on schemas and CONNECT on the database, and no other privilege.
         by_row("has_schema_privilege", 2, SqlType::Boolean, |row| Ok(Value::Boolean(asks_for(row, "usage")))),
         by_row("has_database_privilege", 2, SqlType::Boolean, |row| {
             Ok(Value::Boolean(asks_for(row, "connect")))

@@ -162,7 +162,9 @@ fn classes(catalog: &Catalog) -> Vec<Row> {
     tables.into_iter().chain(catalog.keys().map(|key| key.pg_class())).collect()
 }
 
-/// Returns the function that builds the rows of a table of the catalog, if the rows depend on the user's tables or session.
+/// Returns the function that builds the rows of a table of the catalog, if the rows depend on the user's tables or
+/// session. A listing is one of the user's tables or views. Constants are in PostgreSQL's codes: an `ev_type` of 1 is
+/// SELECT, and a connection limit of -1 means none.
 pub(super) fn of(table: &str) -> Option<fn(&Catalog) -> Vec<Row>> {
     use ListingKind::{MaterializedView, Table, View};
     Some(match table {

@@ -296,6 +296,9 @@ pub(super) fn parse(text: &str, pattern: &str) -> Result<i64> {
             }
             Part::Field(field) => {
                 rest = rest.trim_start();
+
+                // A padded field that another number follows at once, as in `YYYYMMDD`, is not delimited: only its
+                // width tells where it ends.
                 let is_delimited = !field.is_padded
                     || !matches!(parts.peek(), Some(Part::Field(next)) if next.words().is_empty());
                 let invalid = || {

@@ -303,6 +303,11 @@ fn elements_type(kinds: &[DataType]) -> DataType {
     }
 }
 
+/// Returns the JSON functions, each with its name, its range of argument counts, its result type and its body. A
+/// `strict` function returns null if an argument is null.
+///
+/// The flag of `normalized` also drops the trailing zeros of numbers, for comparisons, and its 0 is the starting
+/// depth. The flag of `extract` says that the keys are a path, in which text can also index an array.
 pub(super) fn definitions() -> Vec<Definition> {
     vec![
         strict("pg_json", 1..=1, cast_type, |call| cast(call, |text| Ok(text.to_owned()))),
@@ -386,6 +391,8 @@ fn is_json_literal(operand: &Expr) -> bool {
 pub(crate) struct JsonOperators;
 
 impl ExprPlanner for JsonOperators {
+    /// Plans the JSON operators `->`, `->>`, `#>`, `#>>`, `?`, `@>` and `<@`, and compares documents by their
+    /// canonical text. `Original` leaves an operator to the next planner, perhaps with changed operands.
     fn plan_binary_op(
         &self,
         mut raw: RawBinaryExpr,
@@ -407,6 +414,9 @@ impl ExprPlanner for JsonOperators {
 
         let RawBinaryExpr { op, left, right } = raw;
         let kind = left.get_type(schema)?;
+
+        // `part` is direct access to a struct's field or an array's element, if a constant key identifies one. Where
+        // it can, that replaces the detour through JSON text.
         let part = typed_part(&left, &kind, &right);
         let part_type =
             part.as_ref().map(|part| part.get_type(schema)).transpose()?.unwrap_or(DataType::Null);

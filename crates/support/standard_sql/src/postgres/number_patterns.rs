@@ -88,7 +88,8 @@ pub(super) fn format(number: &Decimal, pattern: &str) -> Result<String> {
         digits = vec![b'#'; places.len()];
     }
 
-    // Only the places from `start` to `end` are written. The others are blank.
+    // Only the places from `start` to `end` are written. The others are blank. A trimmed pattern has FM, which removes
+    // blanks and trailing zeros.
     let is_shown = |place: &usize| digits[*place] != b'0' || places[*place] == Part::Zero;
     let end = if pattern.is_trimmed {
         (whole..places.len()).rfind(is_shown).map_or(whole, |last| last + 1)
@@ -108,6 +109,8 @@ pub(super) fn format(number: &Decimal, pattern: &str) -> Result<String> {
     for part in pattern.parts {
         match part {
             Part::Text(letter) => out.push(letter),
+
+            // While the sign is still unwritten, no digit has been written, so there is nothing to separate.
             Part::Separator => out += if sign.is_some() { blank } else { "," },
             Part::Point => out.extend(sign.take().into_iter().chain(["."])),
             Part::Digit | Part::Zero if (start..end).contains(&place) => {
@@ -149,6 +152,8 @@ pub(super) fn parse(text: &str, pattern: &str) -> Result<String> {
                         places_left -= usize::from(is_fraction);
                     }
                     Some('.') if !is_fraction && pattern.parts.contains(&Part::Point) => number.push('.'),
+
+                    // Other characters, and decimal places beyond the pattern's, are dropped.
                     _ => {}
                 }
             }

@@ -86,7 +86,9 @@ struct Domain<'a> {
 }
 
 impl Rewriter {
-    /// Adds the result of EXISTS or of a scalar subquery to `joined`, which has the rows of `input`. Returns its replacement.
+    /// Adds the result of EXISTS or of a scalar subquery to `joined`, which has the rows of `input`. `part` is the
+    /// expression with the subquery, and `outer` has the columns of `input` that the subquery uses. Returns the
+    /// expression's replacement.
     pub(super) fn join(
         &mut self,
         input: &LogicalPlan,
@@ -101,6 +103,8 @@ impl Rewriter {
 
         let result = if let Expr::Exists(exists) = part {
             let test = |count: Expr| if exists.negated { count.eq(lit(0_i64)) } else { count.gt(lit(0_i64)) };
+
+            // An uncorrelated EXISTS needs no join: it counts at most one row.
             if outer.is_empty() {
                 inner = aggregate(
                     LogicalPlanBuilder::from(inner).limit(0, Some(1))?.build()?,
@@ -111,6 +115,7 @@ impl Rewriter {
             }
             checked_exists().call(vec![ident(&rows), test(ident(&rows))])
         } else {
+            // `checked_value` fails if the subquery returns more than one row.
             calls.push(first_value(only_column(&inner)?, Vec::new()).alias(&value));
             checked_value().call(vec![ident(rows), ident(value)])
         };
@@ -194,6 +199,8 @@ impl Rewriter {
             LogicalPlan::Projection(projection) => {
                 return project(below(projection.input)?, domain.after(projection.expr));
             }
+
+            // A sort without a limit has no effect in a subquery, and is dropped.
             LogicalPlan::Sort(sort) if sort.fetch.is_none() => return below(sort.input),
             LogicalPlan::Distinct(Distinct::All(input)) => {
                 LogicalPlan::Distinct(Distinct::All(Arc::new(below(input)?)))
@@ -321,11 +328,13 @@ impl Domain<'_> {
     }
 }
 
-/// Replaces the outer columns of one operator, as `pairs` says. In a nested subquery, the new column is again an outer
-/// column.
+/// Replaces the outer columns of one operator. `pairs` has each old column with its new one. If the operator is in a
+/// nested subquery (`is_nested`), the new column is again an outer column.
 fn replace(plan: LogicalPlan, pairs: &[(&Column, &Column)], is_nested: bool) -> Result<LogicalPlan> {
     let schema = merge_schema(&plan.inputs());
     let names = NamePreserver::new(&plan);
+
+    // For the operator's own subqueries, a column of its input hides an outer column of the same name.
     let unshadowed: Vec<_> = pairs.iter().copied().filter(|(old, _)| !schema.has_column(old)).collect();
 
     let part = |mut part: Expr| {

@@ -196,6 +196,8 @@ impl VisitorMut for Rewriter {
         refuse(select.into.is_some(), "SELECT INTO")
     }
 
+    /// Rewrites a function in FROM, and refuses TABLESAMPLE and WITH ORDINALITY. `refuse(true, …)` always fails.
+    /// `template` parses SQL, and puts the given expressions in the places of its underscores.
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> Flow {
         match factor {
             TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {

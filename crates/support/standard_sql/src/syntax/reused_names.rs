@@ -41,6 +41,8 @@ fn reusing_items(items: &mut [SelectItem]) -> Vec<usize> {
 impl VisitorMut for Rewriter {
     type Break = Error;
 
+    /// Wraps a SELECT in another one, if its list has a function that returns rows, and a computed item with the name
+    /// of a column that the list reads.
     fn post_visit_select(&mut self, select: &mut Select) -> Flow {
         if matches!(select.distinct, Some(Distinct::On(_))) || !select.projection.iter_mut().any(returns_rows)
         {
@@ -64,6 +66,8 @@ impl VisitorMut for Rewriter {
                 .push(SelectItem::ExprWithAlias { expr: Expr::Identifier(alias.clone()), alias: name });
         }
 
+        // The two swaps move the original SELECT into the template's subquery, and the template's outer SELECT into
+        // the original's place.
         query_template("SELECT 1 FROM (SELECT 1) AS __rows", |outer| {
             outer.projection = outer_items;
             if let TableFactor::Derived { subquery, .. } = &mut outer.from[0].relation

@@ -76,6 +76,9 @@ pub(super) fn compare_rows(expression: &Expr) -> Result<Option<Expr>> {
 pub(super) fn rewrite_in_subquery(expression: &mut Expr, is_condition: bool) -> Result<()> {
     let Expr::InSubquery { expr: row, subquery, negated } = expression else { return Ok(()) };
     let Expr::Tuple(fields) = &**row else { return Ok(()) };
+
+    // NOT IN must also reject a row whose result is unknown, so one EXISTS is not enough. A later call without
+    // `is_condition` rewrites it.
     if is_condition && *negated {
         return Ok(());
     }
@@ -105,6 +108,7 @@ pub(super) fn rewrite_in_subquery(expression: &mut Expr, is_condition: bool) -> 
     *expression = if is_condition {
         exists("_")
     } else {
+        // The subquery is copied, and nested copies multiply, so its size is limited.
         check_copy(subquery)?;
         template(
             &format!("(CASE WHEN _ THEN {} WHEN _ THEN NULL ELSE {negated} END)", !*negated),

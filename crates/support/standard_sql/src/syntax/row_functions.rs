@@ -73,7 +73,8 @@ fn may_use_time_zone(arguments: &mut Vec<FunctionArg>) -> bool {
 }
 
 /// Rewrites a function in FROM to a subquery that unnests arrays. `has_left` tells whether other tables come before
-/// the function.
+/// the function. `series` says which calls of `generate_series` with simple bounds stay tables of DataFusion, which
+/// build no array.
 fn rewrite_factor(factor: &mut TableFactor, has_left: bool, series: StreamedSeries) -> Result<()> {
     let (name, mut arguments, is_numbered, alias) = match factor {
         TableFactor::UNNEST { array_exprs, with_ordinality, alias, with_offset: false, .. } => (
@@ -126,6 +127,8 @@ fn rewrite_factor(factor: &mut TableFactor, has_left: bool, series: StreamedSeri
         let [array] = &arrays[..] else {
             return Err(Error::unsupported("WITH ORDINALITY for several arrays"));
         };
+
+        // The array is copied, and nested copies multiply, so its size is limited.
         check_copy(array)?;
         arrays.push(template("pg_positions(_)", [array.clone()]));
         names.push(quoted("ordinality"));

@@ -131,7 +131,8 @@ impl<'a> Expander<'a> {
         })
     }
 
-    /// Adds one table of FROM to `input`, and returns the table's columns.
+    /// Adds one table of FROM to `input`, and returns the table's columns, each as its name and the expression that it
+    /// stands for.
     fn factor(&mut self, factor: &mut TableFactor, input: &mut Input) -> Result<Columns> {
         let layout = table_name(factor).map(|(schema, name)| self.environment.column_names(schema, name));
         let key = table_name(factor).and_then(|(schema, name)| self.environment.key(schema, name));
@@ -143,6 +144,8 @@ impl<'a> Expander<'a> {
             }
             TableFactor::Table { name, alias, args: None, .. } => {
                 let name = last_name(name);
+
+                // A name that is no table of the environment can be that of a query of WITH.
                 let names = layout
                     .unwrap_or_else(|| self.columns_of_named(&name))
                     .ok_or_else(|| Error::undefined_table(&name))?;
@@ -190,6 +193,9 @@ impl<'a> Expander<'a> {
         for join in &mut from.joins {
             use JoinOperator::*;
             let mut right = self.factor(&mut join.relation, input)?;
+
+            // `merge` gives the value of a column that USING or NATURAL shares: that of the side whose rows the join
+            // keeps.
             let (on, merge): (_, fn(Expr, Expr) -> Expr) = match &mut join.join_operator {
                 Join(on) | Inner(on) | CrossJoin(on) | Left(on) | LeftOuter(on) => (on, |left, _| left),
                 Right(on) | RightOuter(on) => (on, |_, right| right),
@@ -290,6 +296,8 @@ impl<'a> Expander<'a> {
         scope.output.get_or_insert_with(|| select.projection.iter().filter_map(item_name).collect());
         scope.input = input.columns;
 
+        // These tables are used as whole rows, in `count(t.*)` or as JSON. Each gets a hidden constant column, which
+        // is null where an outer join has found no row.
         let used_as_rows = &(&whole_rows::rewrite_counts(select) | &scope.counted) | &in_json;
         for from in &mut select.from {
             whole_rows::mark_rows(from, &used_as_rows);
@@ -313,6 +321,8 @@ fn expand_wildcards(select: &mut Select, input: &Input) -> Result<()> {
             SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
                 let name = last_name(&name);
                 let table = input.tables.iter().find(|table| table.0 == name);
+
+                // A table of `input` is a pair of its name and its columns.
                 &table.ok_or_else(|| Error::undefined_table(&name))?.1
             }
             other => {
@@ -370,6 +380,8 @@ fn group_by_dependent_columns(select: &mut Select, input: &Input) {
         return;
     }
 
+    // A column is identified by the position of its table (`.0`) and its position in that table (`.1`). A number in
+    // GROUP BY refers to an item of the list.
     let mut grouped = BTreeSet::new();
     for group in groups.iter() {
         let position = group.to_string().parse::<usize>().ok().and_then(|position| position.checked_sub(1));
@@ -396,6 +408,7 @@ fn group_by_dependent_columns(select: &mut Select, input: &Input) {
                 && determined.contains(&column.0)
                 && grouped.insert(column)
             {
+                // This is the qualified expression of that column.
                 groups.push(input.tables[column.0].1[column.1].1.clone());
             }
         });
@@ -411,6 +424,8 @@ fn resolve_order(query: &mut Query, input: &Columns) {
 
     let mut items: Vec<Expr> =
         select.projection.iter_mut().filter_map(item_expression).map(|item| item.clone()).collect();
+
+    // With `|_| true`, all bare names are qualified, so that items and keys can be compared.
     qualify(&mut items, input, |_| true);
 
     for key in keys.iter_mut().map(|key| &mut key.expr) {

@@ -36,6 +36,7 @@ pub(super) fn rewrite_counts(tree: &mut impl VisitMut) -> BTreeSet<String> {
 }
 
 /// Makes each row that a function converts to JSON an object. Returns the tables that need the constant column.
+/// `tables` has the name and the columns of each table of FROM, and `columns` has all visible columns.
 pub(super) fn rewrite_json_arguments(
     select: &mut Select,
     tables: &[(String, Columns)],
@@ -46,6 +47,8 @@ pub(super) fn rewrite_json_arguments(
     let mut object_of = |argument: &FunctionArgExpr| {
         let name = match argument {
             FunctionArgExpr::QualifiedWildcard(name) => last_name(name),
+
+            // A bare name means a table's row only if no column has that name.
             FunctionArgExpr::Expr(Expr::Identifier(name))
                 if columns.iter().all(|column| column.0 != normalized(name)) =>
             {

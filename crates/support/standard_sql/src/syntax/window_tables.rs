@@ -121,6 +121,8 @@ impl Call {
 
         let end = template(&format!("{SHIFT}({START}, _)"), [self.size]);
         let mut last_columns = vec![(END.to_owned(), end.clone())];
+
+        // Flink's form also has the column `window_time`, which is the last millisecond of the window.
         if self.is_flinks {
             let last_time = template(&format!("{SHIFT}(_, INTERVAL '-1 millisecond')"), [end]);
             last_columns.push((LAST_TIME.to_owned(), last_time));

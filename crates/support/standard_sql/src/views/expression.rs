@@ -91,6 +91,7 @@ impl Term {
                 None => return Err(refused(format_args!("the operator {}", binary.op))),
             },
             Expr::ScalarFunction(call) => {
+                // The marker of a comparison with the clock is the planner's own function, and needs no check.
                 if call.name() != super::clock::COMPARISON {
                     super::checks::check_function(&call.func)?;
                 }
@@ -142,6 +143,8 @@ impl Term {
             Self::IsTrue => next()?.is_true(),
             Self::IsFalse => next()?.is_false(),
             Self::Between => next()?.between(next()?, next()?),
+
+            // `false`, here and for LIKE, means not negated. A negation is a term of its own.
             Self::In => next()?.in_list(operands.collect(), false),
             Self::Like { ignores_case } => {
                 Expr::Like(Like::new(false, next()?.into(), next()?.into(), None, *ignores_case))
@@ -349,6 +352,7 @@ impl Evaluator {
             });
         }
 
+        // At the last use of an input column, its value can be moved instead of cloned.
         let mut copied = BTreeSet::new();
         for output in outputs.iter_mut().rev() {
             if let Output::Copied { index, is_last_use } = output {

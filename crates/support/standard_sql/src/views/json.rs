@@ -108,6 +108,8 @@ pub(crate) fn write(out: &mut String, kind: &Type, value: &Value) {
         }
         (_, Value::Null) => *out += "null",
         (_, Value::String(text)) => write_text(out, text),
+
+        // With `false`, `write_value` would write times as numbers. The times of a view are already handled above.
         (_, Value::Integer(_) | Value::Bigint(_)) => write_value(out, value, &SqlType::Bigint, false),
         _ => write_value(out, value, &source_type(&kind.arrow()), false),
     }

@@ -144,12 +144,15 @@ impl<'a> Search<'a> {
         Some(bound)
     }
 
-    /// Like [`Self::bound`], for a time from which [`derive()`] has removed all shifts and roundings.
+    /// Like [`Self::bound`], for a time from which [`derive()`] has removed all shifts and roundings. Returns the
+    /// lower bound of `time` in all later changes of the operator `id`, or `None` if there is none.
     fn bound_of_base(&mut self, id: Id, time: Expression) -> Option<Bound> {
         let operator = &self.operators[id];
         let reads_only = |columns: &[usize]| time.columns().all(|column| columns.contains(&column));
         match &operator.step {
             Step::Scan { .. } => {
+                // A scan of a stream has one event time. The time must be a timestamp, agree with the one chosen for
+                // this scan, and read at least one column.
                 let is_time = matches!(time.result_type(&operator.types), Ok(Type::Timestamp(..)));
                 let is_possible = self.times.get(&id).is_none_or(|chosen| *chosen == time);
                 (operator.only_appends && is_time && is_possible && !reads_only(&[])).then(|| Bound {
@@ -352,6 +355,8 @@ pub(super) fn apply(plan: &mut Plan, emits_on_close: bool) -> Result<()> {
         }
     }
 
+    // A plan that only appends publishes final rows anyway. In any other, a `Hold` operator keeps each row back until
+    // it cannot change.
     let must_hold = emits_on_close && !plan.only_appends();
     let held = if must_hold { Some(search.final_rows().ok_or_else(never_final)?) } else { None };
     if search.work > WORK_MAX {

@@ -245,6 +245,8 @@ impl Lowering<'_> {
                 }
                 _ => return Err(refused("OFFSET, or a LIMIT that is not constant")),
             },
+
+            // SELECT without FROM reads one row of nulls. A relation without rows is a union without inputs.
             LogicalPlan::EmptyRelation(empty) if empty.produce_one_row => {
                 self.constant_row(&vec![Expr::default(); schema.fields().len()])?
             }

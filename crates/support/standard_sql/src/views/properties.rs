@@ -30,7 +30,8 @@ impl Properties {
         self.twins.contains(&[first.min(second), first.max(second)])
     }
 
-    /// Derives the properties of any step but a scan from those of its inputs.
+    /// Derives the properties of any step but a scan from those of its inputs. `width` is the number of the step's
+    /// columns. A key is a set of columns in which no two rows are equal, and an empty key means at most one row.
     pub(super) fn derive(step: &Step, inputs: &[&Self], width: usize) -> Self {
         let mut keys = match step {
             Step::Scan { .. } | Step::Union | Step::Unnest(_) => Vec::new(),
@@ -39,10 +40,14 @@ impl Properties {
                 inputs[0].keys.clone()
             }
             Step::Project(expressions) => projected_keys(expressions, inputs[0], width),
+
+            // An aggregate's group columns come before the results of its calls.
             Step::Aggregate(calls) => vec![(0..width - calls.len()).collect()],
             Step::TopN(top) if top.limit == 1 => {
                 [vec![top.partition.clone()], inputs[0].keys.clone()].concat()
             }
+
+            // The last column is the row's number in its partition.
             Step::TopN(top) if top.is_numbered => {
                 [vec![[&top.partition[..], &[width - 1]].concat()], inputs[0].keys.clone()].concat()
             }
@@ -56,6 +61,7 @@ impl Properties {
             key.dedup();
         }
 
+        // A step retracts if a later input row can take back a row that it has already emitted.
         let retracts = match step {
             Step::Aggregate(calls) => !calls.is_empty(),
             Step::Join(join) => !matches!(join.kind, JoinKind::Inner | JoinKind::Semi),

@@ -108,6 +108,8 @@ fn derive_once(time: &Expression) -> Option<Derivation> {
         }
         (TUMBLE, [time, size, offset]) => (time, vec![rounded_to(size, length(offset)?)?], Rounding::Window),
         (HOP, [time, slide, size, offset]) => {
+            // The earliest window of a time starts one slide after the last start that is at least `size` before that
+            // time.
             let first = [Shift(-length(size)?), rounded_to(slide, length(offset)?)?, Shift(length(slide)?)];
             (time, first.into(), Rounding::Window)
         }

@@ -145,6 +145,7 @@ impl Type {
         matches!(self, Self::Struct(fields) if matches!(&fields[..], [(name, _)] if name == crate::postgres::json::FIELD))
     }
 
+    /// Returns the stored type for an Arrow type, or an error if a view cannot have that type.
     pub(crate) fn of(kind: &DataType) -> Result<Self> {
         let boxed = |field: &Field| Self::of(field.data_type()).map(Box::new);
         Ok(match kind {
@@ -187,6 +188,7 @@ impl Type {
         })
     }
 
+    /// Returns the Arrow type. The items of an array are nullable, and the keys of a map are not sorted.
     pub(crate) fn arrow(&self) -> DataType {
         match self {
             Self::Null => DataType::Null,
@@ -232,6 +234,8 @@ impl Type {
             (Self::Timestamp(..), _) if let Some(micros) = crate::batch::exact_micros(value) => {
                 Value::Bigint(micros)
             }
+
+            // Any other time of a source is in milliseconds.
             (Self::Time(_) | Self::Timestamp(..), _) => Value::Bigint(value.as_i64()?.checked_mul(1000)?),
             (Self::Decimal(precision, scale) | Self::WideDecimal(precision, scale), _) => {
                 Value::decimal(value.as_decimal()?.fitted((*precision).into(), u32::try_from(*scale).ok()?)?)
@@ -287,6 +291,8 @@ impl Type {
             Self::Array(item) => {
                 let lists = values.iter().map(|value| value.as_array().map_or(&[][..], |items| items));
                 let offsets = OffsetBuffer::from_lengths(lists.clone().map(<[_]>::len));
+
+                // `true` makes the items nullable.
                 let field = Field::new_list_field(item.arrow(), true);
                 Arc::new(ListArray::try_new(
                     field.into(),
@@ -302,6 +308,8 @@ impl Type {
                 let fields = entry_fields(key, item);
                 let entries =
                     StructArray::try_new(fields.clone(), vec![key.array(keys)?, item.array(items)?], None)?;
+
+                // `false` says that the keys are not sorted.
                 Arc::new(MapArray::try_new(map_entries(fields), offsets, entries, nulls(), false)?)
             }
             Self::Struct(fields) => {

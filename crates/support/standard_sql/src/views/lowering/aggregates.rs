@@ -113,6 +113,8 @@ fn without_widening<'a>(argument: &'a Expr, schema: &DFSchema) -> Result<&'a [Ex
 }
 
 impl Lowering<'_> {
+    /// Adds the operators for an aggregate over the operator `input`, and returns the last one. A projection first
+    /// computes the group keys, followed by one argument for each call.
     pub(super) fn aggregate(&mut self, input: Id, aggregate: &logical::Aggregate) -> Result<Id> {
         let schema = aggregate.input.schema();
         let mut functions = Vec::new();

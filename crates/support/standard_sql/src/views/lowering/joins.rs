@@ -63,6 +63,7 @@ impl Lowering<'_> {
         Ok(())
     }
 
+    /// Adds the operators for a join of the two `inputs`, left and right, and returns the last one.
     pub(super) fn join(&mut self, mut inputs: [Id; 2], join: &logical::Join) -> Result<Id> {
         let kind = match join.join_type {
             _ if join.null_aware => return Err(refused("this form of NOT IN")),
@@ -102,6 +103,9 @@ impl Lowering<'_> {
 
         let [left, right] = sides;
         let right_start = self.width(left);
+
+        // `added` has the types that the join appends to its left columns, and `kept` is how many of those the result
+        // shows. A mark join appends one boolean, which says whether the row has a match.
         let (added, kept) = match kind {
             JoinKind::Semi | JoinKind::Anti => (Vec::new(), 0),
             JoinKind::Mark => (vec![Type::Boolean], 1),

@@ -14,7 +14,8 @@ const LIMIT_MAX: usize = 100_000;
 /// The limit of a `row_number` for which no condition has been found.
 const UNLIMITED: usize = usize::MAX;
 
-/// Reads `column <= 3` and the like as a column and its greatest value.
+/// Reads `column <= 3` and the like as a column's index and its greatest value. Returns `None` if the condition sets
+/// no such bound.
 pub(super) fn upper_bound(condition: &Expr, schema: &DFSchema) -> Option<(usize, usize)> {
     use logical::Operator::{Eq, Lt, LtEq, Or};
     if let Expr::InList(list) = condition
@@ -26,6 +27,8 @@ pub(super) fn upper_bound(condition: &Expr, schema: &DFSchema) -> Option<(usize,
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = condition else { return None };
     if *op == Or {
         let (a, b) = upper_bound(left, schema).zip(upper_bound(right, schema))?;
+
+        // Alternatives bound a column only if both are about the same one. The greater bound then applies.
         return (a.0 == b.0).then_some(a.max(b));
     }
 

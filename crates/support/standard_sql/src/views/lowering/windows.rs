@@ -80,6 +80,7 @@ impl Arguments<'_> {
         Ok(WindowCall::Nth { column: self.add(params.args[0].clone()), position, frame: self.frame(params)? })
     }
 
+    /// Lowers one window function. `add` makes an argument a column of the window's input, and returns its position.
     fn call(&mut self, function: &WindowFunction) -> Result<WindowCall> {
         let params = &function.params;
         if params.null_treatment == Some(NullTreatment::IgnoreNulls) {
@@ -101,6 +102,8 @@ impl Arguments<'_> {
                 }
             }
             ("first_value", [_]) => self.nth(1, params)?,
+
+            // The position -1 is the last row of the frame.
             ("last_value", [_]) => self.nth(-1, params)?,
             (name @ "nth_value", [_, position]) => self.nth(positive_constant(position, name)?, params)?,
             (name @ ("array_agg" | "string_agg"), _) => {
