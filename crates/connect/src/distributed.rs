@@ -88,8 +88,8 @@ pub async fn start(properties: &Properties, surroundings: Surroundings) -> Resul
     start_on(properties, surroundings, None, false).await
 }
 
-/// Starts a worker whose state is in topics. A worker that `is_alone` joins no group, so it resumes at once after a
-/// crash.
+/// Starts a worker whose state is in topics. `endpoint` is a REST listener that is already bound. Without one, the
+/// worker binds its own. A worker that `is_alone` joins no group, so it resumes at once after a crash.
 pub(crate) async fn start_on(
     properties: &Properties,
     surroundings: Surroundings,
@@ -116,6 +116,8 @@ pub(crate) async fn start_on(
     let [configs, statuses, offsets] = topics.clone();
     let configs = Configs::open(async |replay| open(&worker, &configs, replay).await).await?;
     let statuses = open_statuses(&worker, &admin, statuses, is_alone).await?;
+
+    // Only a worker that is alone imports the offsets file of a standalone worker.
     let offsets_file = properties.get("offset.storage.file.filename").filter(|_| is_alone);
     let offsets = open_offsets(&worker, &offsets, offsets_file.map(String::as_str)).await?;
 
@@ -123,6 +125,8 @@ pub(crate) async fn start_on(
     check_topics().await?;
 
     let options = membership_options(&config);
+
+    // A member of a group starts with no work, and gets its assignments through this channel.
     let (assignment, assigned) = watch::channel(if is_alone {
         Assignment { generation: 0, leader: None, work: AssignedWork::Everything }
     } else {
