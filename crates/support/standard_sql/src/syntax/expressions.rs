@@ -80,7 +80,8 @@ fn show_reference(value: &mut Expr) {
     }
 }
 
-/// Returns the replacement for a cast of `value` to `kind`, or `None` if DataFusion's cast is right.
+/// Returns the replacement for a cast of `value` to `kind`, or `None` if DataFusion's cast is right. `template` parses
+/// SQL, and puts the given expressions in the places of its underscores.
 fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
     Ok(Some(match kind {
         _ if let Some(name) = reference_type(kind) => template(&format!("{name}(_)"), [take(value)]),
@@ -283,7 +284,8 @@ fn build_json(call: &mut Function, function: &str) -> Result<Expr> {
 }
 
 /// Rewrites calls to the functions of [`crate::postgres`], where those have other names or arguments than
-/// PostgreSQL's.
+/// PostgreSQL's. Returns the call's replacement, or `None` if the call stays. A function that returns rows becomes
+/// `unnest` of an array.
 fn rewrite_added_call(call: &mut Function) -> Result<Option<Expr>> {
     let name = last_name(&call.name).replace("jsonb_", "json_");
     if name.trim_start_matches("pg_") == "generate_series" {
@@ -363,6 +365,9 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
         _ => {}
     }
 
+    // `result_type` is the type to which the call's result is cast, if it needs one. The conversions `WIDEN`,
+    // `DIVISIBLE` and `AVERAGED` give an argument enough digits for a sum, a quotient and an average. `ROUNDED` and
+    // `ROUNDED_AVERAGE` limit the digits of the result again.
     let result_type = match (&*name, &mut arguments(call)[..]) {
         ("sum", [value]) => {
             narrow(value);
@@ -421,6 +426,8 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             return Ok(Some(template("array_element(_, 1)", [renamed(call, "pg_regexp_matches")])));
         }
         ("mod", [a, b]) => return Ok(Some(template("(_ % _)", [take(a), take(b)]))),
+
+        // An empty array has the length null in PostgreSQL.
         ("array_length", _) => {
             return Ok(Some(template("nullif(_::INT, 0::INT)", [Expr::Function(call.clone())])));
         }
@@ -470,6 +477,9 @@ impl Rewriter<'_> {
 
         match operator {
             Plus | Minus | Multiply | Divide | Modulo => [left, right].into_iter().for_each(narrow),
+
+            // The quoted path of `#>` or `#>>`, such as `'{a,b}'`, becomes an array of keys. Any other operand stays
+            // unchanged.
             HashArrow | HashLongArrow => {
                 let elem = array_items(as_string(right)?)
                     .ok()?
@@ -540,7 +550,8 @@ impl Rewriter<'_> {
         }
     }
 
-    /// Rewrites one expression, whose operands have been rewritten.
+    /// Rewrites one expression, whose operands have been rewritten. An arm yields `None` if the expression stays,
+    /// perhaps with changed operands. The flag of `in_list` chooses NOT IN.
     fn rewrite(&self, expression: &mut Expr) -> Result<()> {
         let new = match expression {
             _ if is_session_value(expression) => Some(template(&format!("{expression}()"), [])),
