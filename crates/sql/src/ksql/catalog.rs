@@ -81,7 +81,7 @@ pub(crate) struct Source {
     /// For how many milliseconds of event time a table shows a window.
     pub(crate) retention: Option<i64>,
     /// The number of partitions that the source's query writes to. The number is fixed because a key that moved to a
-    /// new partition could lose against its old row.
+    /// new partition would keep a stale row in its old one, and a reader could take that row for the current one.
     pub(crate) pinned_partitions: Option<i32>,
     /// The key and the value of the row that an aggregate without GROUP BY has until its query writes one.
     pub(crate) initial_row: Option<(Key, Row)>,

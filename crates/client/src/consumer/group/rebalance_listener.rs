@@ -18,12 +18,12 @@ pub type ListenerFuture<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + '
 /// callback, the callback is invoked again.
 ///
 /// ```no_run
-/// use client::{Consumer, RebalanceListener, Told, TopicPartition};
+/// use client::{Consumer, ListenerFuture, RebalanceListener, TopicPartition};
 ///
 /// struct Log;
 ///
 /// impl RebalanceListener for Log {
-///     fn revoked<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> Told<'a> {
+///     fn revoked<'a>(&'a mut self, consumer: &'a mut Consumer, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
 ///         Box::pin(async move {
 ///             println!("giving up {partitions:?}");
 ///             consumer.commit().await

@@ -213,6 +213,9 @@ async fn current(admin: &Admin, plan: &Plan) -> Result<Plan> {
 /// Checks a plan, prints the current assignment for a rollback, and starts the moves between brokers and then those
 /// between log directories.
 async fn execute(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mut Console) -> Result<()> {
+    // An invalid timeout must fail the command before anything has changed.
+    let timeout = arguments.parsed("timeout")?;
+
     plan.check()?;
     let ongoing = admin.list_reassignments().await?;
     if !ongoing.is_empty() && !arguments.has("additional") {
@@ -257,7 +260,7 @@ async fn execute(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mu
         "Successfully started partition reassignment{suffix} for {}",
         partitions.join(",")
     ));
-    log_dirs::begin(admin, &plan.log_dirs, arguments.parsed("timeout")?, console).await
+    log_dirs::begin(admin, &plan.log_dirs, timeout, console).await
 }
 
 async fn throttle(
@@ -321,6 +324,9 @@ async fn verify(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mut
 }
 
 async fn cancel(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mut Console) -> Result<()> {
+    // An invalid timeout must fail the command before anything has changed.
+    let timeout = arguments.parsed("timeout")?;
+
     let ongoing = admin.list_reassignments().await?;
     let active = ongoing.into_keys().filter(|partition| plan.partitions.contains_key(partition));
     let targets: BTreeMap<_, _> = active.map(|partition| (partition, None)).collect();
@@ -337,7 +343,7 @@ async fn cancel(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mut
         ));
     }
 
-    log_dirs::cancel_moves(admin, &plan.log_dirs, arguments.parsed("timeout")?, console).await?;
+    log_dirs::cancel_moves(admin, &plan.log_dirs, timeout, console).await?;
     if arguments.has("preserve-throttles") {
         return Ok(());
     }
