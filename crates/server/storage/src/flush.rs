@@ -321,7 +321,8 @@ impl Log {
     /// active segment.
     fn file_sync_job(&mut self, with_active: bool) -> Result<SyncJob, Error> {
         if !with_active && self.durability.closed.is_empty() {
-            // Only leader epochs are due.
+            // Only leader epochs are due, which `job_of` adds. The job fsyncs no segment or directory, and
+            // `Offset::NONE` keeps `synced` from counting any closed segment as flushed.
             let job = self.job_of(Vec::new(), Vec::new(), Offset::ZERO);
             return Ok(SyncJob { dirs: Vec::new(), closed_below: Offset::NONE, ..job });
         }

@@ -126,6 +126,8 @@ impl Log {
             return Err(MoveError::Source(Error::corrupt(&self.location.dir(), 0, reason)));
         }
 
+        // `copy_state_from` copies what the batches do not carry, such as the leader epochs, and fsyncs the copy. That
+        // must precede the rename, after which a restart may keep the copy.
         future.copy_state_from(self, now).map_err(MoveError::Target)?;
         let dir = future.location.dir().with_file_name(self.topic_partition.dir_name());
         future.location.rename(&dir).map_err(MoveError::Target)?;

@@ -326,6 +326,8 @@ impl<E: Entry> Index<E> {
             return Ok(true);
         }
 
+        // Counting leaves out the zeros that pad a preallocated file, so a longer file may still hold one entry or
+        // none.
         let mut state = self.state.lock();
         self.count(&mut state, location, base, Some(length))?;
         let (Some(last), Some(count)) = (state.last, state.in_file) else { return Ok(true) };

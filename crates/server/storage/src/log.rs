@@ -434,6 +434,8 @@ impl LogParts {
             appended_bytes: 0,
         };
 
+        // The high watermark is already in `ends`. Setting it also passes it to the producer state, and publishes the
+        // resulting offsets to readers.
         log.set_high_watermark(self.ends.high_watermark);
         log
     }

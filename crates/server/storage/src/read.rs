@@ -305,7 +305,8 @@ impl ReadPlan {
             let is_active = index + 1 == self.segments.len();
             let size = if is_active { self.active_size } else { segment.size() };
 
-            // `first` holds the start and end positions of the first batch.
+            // `first` holds the start and end positions of the first batch. `self.first` has them already if that
+            // batch is among the recent batches in memory.
             let first = match self.first {
                 Some(first) if is_active => first,
                 _ => match segment.find(from, size)? {

@@ -219,6 +219,8 @@ impl LogLoader {
             }
 
             let segment = Arc::new(Segment::existing(self.location.clone(), base, size, kinds));
+
+            // A process that crashed may have left blocks preallocated beyond the end of an unflushed segment.
             if index >= first_unflushed {
                 segment.release_blocks_after_crash(*allocated_bytes)?;
             }
@@ -247,6 +249,9 @@ impl LogLoader {
                 tracing::warn!(log = %self.location.dir().display(), %base, "rebuilding invalid indexes");
             }
             let recovered = self.recover(&segment, limit)?;
+
+            // The log ends in this segment if the segment has an invalid batch, or if offsets are missing before the
+            // next segment. What is cut off is quarantined first, unless it is only a tail that a power loss has torn.
             let is_last = recovered.valid_bytes < size || self.has_lost_tail(&recovered, limit);
             if is_last {
                 let later: Vec<Offset> = found[index + 1..].iter().map(|segment| segment.base).collect();
@@ -313,6 +318,7 @@ impl LogLoader {
             return self.recover(segment, Some(offset));
         }
 
+        // The segment and its rebuilt indexes are not known to be on the disk, so they are left for the next sync job.
         self.producers = Some(producers);
         self.durability.closed.push(segment.clone());
         self.durability.dir_changed = true;

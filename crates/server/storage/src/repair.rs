@@ -185,6 +185,9 @@ fn remedy(
             },
             None => Remedy::Ask("it belongs to no partition".into()),
         },
+
+        // The partition's topic id differs from that of its topic's other partitions. Only the operator's id decides
+        // which side is wrong.
         Fault::OtherTopic { found } => match partition_of(&finding.path) {
             Some(partition) => match known.topic_ids.get(&partition.topic) {
                 Some(id) if id != found => Remedy::MoveToBackup,
@@ -195,6 +198,8 @@ fn remedy(
             },
             None => Remedy::Ask("it belongs to no partition".into()),
         },
+
+        // A corrupt metadata snapshot is dispensable only if the log still starts at offset 0.
         Fault::MetadataSnapshot => identity::without_snapshot(disk, dir)?,
     })
 }

@@ -153,6 +153,9 @@ impl LogReader {
                     ),
                 );
             }
+
+            // The scan may have begun before `from`. It goes on until it has passed that offset, so that every call
+            // makes progress.
             if bytes >= max_bytes && next > from {
                 return Ok(Scrubbed { bytes, next: Some(next), corruption: None });
             }

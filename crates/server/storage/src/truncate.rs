@@ -111,12 +111,16 @@ impl Log {
             self.sync_dir()?;
         }
 
+        // `resume` reads the append state from the shortened segment. The directory is fsynced again, so that a crash
+        // cannot restore a producer snapshot beyond the new log end offset.
         last.truncate(position, end)?;
         self.active = resume(&last, now)?.0;
         self.remove_snapshots(|snapshot| snapshot > end)?;
         self.sync_dir()?;
 
-        // The producer state and the leader epochs are rebuilt for the shorter log.
+        // The producer state and the leader epochs are rebuilt for the shorter log. A snapshot may bring back an open
+        // transaction whose records are all below the log start offset, which would hold back the last stable offset.
+        // Setting the high watermark again passes it to the new producer state.
         self.producers = load_producers(
             &self.location,
             &self.config,

@@ -77,7 +77,9 @@ impl Log {
             return false;
         }
 
-        // The indexes must have room for as many entries as the write could add.
+        // The indexes must have room for as many entries as the write could add, so that no index file has to be
+        // created or truncated. A batch adds at most one entry, and only after more than `index.interval.bytes` since
+        // the previous entry.
         let unindexed_bytes = self.active.bytes_since_index_entry + growth.bytes as u64;
         let intervals = unindexed_bytes / (u64::from(self.config.index_interval_bytes) + 1);
         let entries_max = growth.batches.min(intervals as usize);

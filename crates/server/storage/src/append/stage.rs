@@ -94,8 +94,8 @@ impl Log {
             None => {}
         }
 
-        // Replicated batches are exempt from this check, because the leader may have accepted a batch before
-        // `segment.bytes` was lowered.
+        // Replicated batches do not pass through this function, and have no such check, because the leader may have
+        // accepted a batch before `segment.bytes` was lowered.
         let size = header.view().size();
         if size > self.config.segment_bytes as usize {
             let reason = format!("batch of {size} bytes exceeds segment.bytes={}", self.config.segment_bytes);
@@ -167,7 +167,8 @@ impl Log {
                 }
             };
 
-            // The batches of a later epoch than `leader_epoch` are left out, without an error.
+            // The batches of a later epoch than `leader_epoch` are left out, without an error, because this replica
+            // has not yet learned of that epoch from the metadata.
             if batch.partition_leader_epoch() > leader_epoch {
                 break;
             }

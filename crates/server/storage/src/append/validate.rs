@@ -100,6 +100,8 @@ fn validate_client_batch(
         return Err(AppendRefusal::new(ErrorCode::INVALID_RECORD, message));
     }
 
+    // `trust_headers` would skip the validation of a compressed batch's records. A client could then store records
+    // without keys, or with timestamps that break retention.
     let rules = AppendRules {
         topic: &log.topic,
         partition: log.partition,

@@ -41,6 +41,9 @@ impl Log {
                 && staged.batches.last().is_some_and(|last| last.last_offset.next() == self.next_offset),
             "staged batches must lie between the log end offset and the next offset"
         );
+
+        // New leader epochs are left to the next sync job. Only an epoch that has decreased is written now, before its
+        // batches, because recovery would not find it in the batches.
         self.schedule_epoch_write()?;
 
         // Each batch takes two slices, for its header and its payload. Few batches need no allocation for them.

@@ -101,6 +101,9 @@ impl Filter<'_> {
         }
 
         let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
+
+        // The decision for the whole batch comes first. `keep_header` keeps an empty batch if it is an active
+        // producer's last batch, or the last of the cleaned range.
         let retention = self.batch_retention(&batch, bytes)?;
         if retention.discard {
             return Ok(if retention.keep_header {

@@ -172,7 +172,8 @@ impl CleanJob {
         };
 
         // `newest` is a bitmap of the map's offsets. Its last argument is a number of bits, which limits the bitmap to
-        // 1/64 of the map's memory.
+        // 1/64 of the map's memory. The aborted transactions are listed again from offset 0, because the map covered
+        // only the dirty section, but cleaning starts at the log's first segment.
         Ok(CleanRound {
             transactions: CleanedTransactions::new(self.aborted(Offset::ZERO)?),
             newest: map.newest(self.plan.first_dirty, map_end, memory.map_bytes / 64 * 8),
@@ -222,7 +223,8 @@ impl CleanRound {
 
         let Some(group) = self.groups.next() else { return Ok(None) };
 
-        // The segment counts as unswapped until the log has swapped it in.
+        // The segment counts as unswapped until the log has swapped it in. `finish` asserts that none is left, because
+        // the directory must be fsynced after the last swap.
         self.unswapped.fetch_add(1, Ordering::Relaxed);
         let sources = self.job.segments[group].to_vec();
         let mut throttle = Throttle::new(throttler, &self.job.cancel_token);

@@ -49,6 +49,8 @@ impl Log {
         self.first_dirty = Some(first_dirty);
         self.reader.view().first_dirty = self.first_dirty;
 
+        // The cleaner keeps at least the header of each active producer's last batch, which preserves that producer's
+        // sequence number.
         let last_records: HashMap<_, _> =
             self.producers.entries().map(|(id, entry)| (id, last_record(entry))).collect();
         Some(CleanJob {
@@ -130,7 +132,8 @@ impl Log {
         }
 
         // The new files get the suffix `.swap`, and lose it once the sources are gone. After a crash in between,
-        // loading the log completes the swap.
+        // loading the log completes the swap. `is_swapped` is set first, so that dropping `cleaned` after an error
+        // does not delete the files.
         cleaned.is_swapped = true;
         cleaned.segment.rename_files(suffix::CLEANED, suffix::SWAP)?;
         // The sources are deleted oldest first, so that those left by a crash all follow the `.swap` segment's base

@@ -153,6 +153,8 @@ impl RangeFile for OsFile {
 
 impl File for OsFile {
     fn write_at(&self, mut buffers: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
+        // The write is noted for `read_cached`, which without Linux's `RWF_NOWAIT` takes only recently written data to
+        // be in the page cache.
         self.recent.record(position, monotonic_time());
 
         // A small header and payload are copied into one buffer, and written with a plain `pwrite`.

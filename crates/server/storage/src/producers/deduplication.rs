@@ -69,6 +69,8 @@ impl Log {
             }
         }
 
+        // The batches that were found become the producer's cached batches, of which the last five are kept. The usual
+        // duplicate check then applies.
         self.producers.prepend_batches(retried.producer_id, &found);
         Ok(self.producers.duplicate(retried))
     }

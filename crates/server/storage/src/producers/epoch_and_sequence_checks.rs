@@ -116,6 +116,7 @@ impl ProducerEntry {
             };
         }
 
+        // A negative last sequence means that none is known, so the sequence numbers start at 0.
         let next = match self.last_batch() {
             Some(last) if last.last_sequence.0 >= 0 => last.last_sequence.advanced(1),
             _ => Sequence(0),

@@ -115,6 +115,8 @@ pub(super) fn recover_segment(
         valid_bytes = at.end();
     }
 
+    // The last entry of the time index must have the segment's largest timestamp, which the sparse entries so far may
+    // lack.
     let (timestamp, offset) = active.max_timestamp;
     segment.index_time(timestamp, offset)?;
     segment.flush_indexes()?;
@@ -180,6 +182,8 @@ pub(crate) fn resume(segment: &Arc<Segment>, now: Now) -> Result<(ActiveSegment,
         end = batch.next_offset();
     }
 
+    // The segment's age counts from its first batch, which the scan of the tail has missed if it began at an index
+    // entry.
     if active.first_timestamp.is_none() {
         active.first_timestamp = segment.first_batch()?.map(|first| first.max_timestamp);
     }

@@ -365,7 +365,8 @@ impl<'a> RemoteReader<'a> {
                 (at..span.end).contains(&transaction.last_offset) && transaction.first_offset < end
             }));
 
-            // The search ends once no transaction that began below `end` is still open.
+            // The search ends once no transaction that began below `end` is still open. `first_open` describes the end
+            // of the segment, so it counts only if this log uses the segment up to that end.
             if span.end == span.segment.end && indexes.first_open.is_none_or(|first| first >= end) {
                 return Ok(found);
             }

@@ -183,6 +183,8 @@ impl Rebuilt {
             }
         }
 
+        // A caller with `history` rebuilds the indexes of a segment whose end offset is known. Without it, the
+        // manifest may be lost too, and the records then decide the end offset.
         if history.is_some() && next > segment.end {
             return Err(unusable(format!("it has records past offset {}", segment.end)));
         }

@@ -110,6 +110,7 @@ impl LogReader {
             (view.ends, view.config.clone())
         };
 
+        // `uploaded_end` is the first local offset that the store does not have, capped at the high watermark.
         let uploaded_end = remote.covered_end(&history, ends.local_log_start).min(ends.high_watermark);
 
         // Total retention counts each record once: by its remote segment if it is uploaded, and otherwise by its local

@@ -154,6 +154,8 @@ impl Repair<'_> {
             return Ok(None);
         }
 
+        // A log cannot be opened while its `partition.metadata` is corrupt. That file is still corrupt here if the
+        // plan lacks the topic id, which the operator must then supply.
         match partition_metadata::read(&self.disk, &path.join(partition_metadata::FILE_NAME)) {
             Ok(_) => {}
             Err(Error::Corrupt { .. }) => return Ok(None),

@@ -109,7 +109,8 @@ impl LogReader {
         let mut scan = segment.scan(0, *size)?;
         while let Some(batch) = segment.step(scan.next_header())? {
             rebuilt.add(&batch, interval);
-            // An entry that Kafka wrote may cover several batches of one append.
+            // An entry that Kafka wrote may cover several batches of one append. Each offset entry is written together
+            // with a time entry, so the time index must reach the largest timestamp up to this batch.
             if let Some(entry) = offsets.next_if(|entry| u64::from(entry.position) == batch.position) {
                 is_intact &= (batch.base_offset..*limit).contains(&entry.offset);
                 is_intact &= last_time >= rebuilt.newest.timestamp;

@@ -51,7 +51,9 @@ impl<E: Entry> IndexCursor<E> {
         }
 
         let mut entries: Vec<&[u8]> = bytes.chunks_exact(E::SIZE).collect();
-        // Kafka preallocates the active segment's index with zeros, and trims it at shutdown.
+        // Kafka preallocates the active segment's index with zeros, and trims it at shutdown. The first entry is not
+        // counted as padding here, because a real first entry can be all zeros. It is dropped below only if padding
+        // alone follows it.
         let is_padding = |entry: &&[u8]| entry.iter().all(|byte| *byte == 0);
         let padding = entries.iter().skip(1).rev().take_while(|entry| is_padding(entry)).count();
         if padding > 0 {

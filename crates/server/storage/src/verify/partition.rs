@@ -195,6 +195,8 @@ fn verify_segments(
         }
     }
 
+    // A gap proves a missing segment only if the log is not compacted, and if the gap does not lie wholly below the
+    // log start offset.
     for (start, end) in gaps.into_iter().filter(|(_, end)| !is_compacted && Some(*end) > hints.log_start) {
         let what =
             format!("follows a gap: the segment with the offsets {start} to {} is missing", end.plus(-1));
