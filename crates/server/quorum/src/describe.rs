@@ -84,6 +84,8 @@ impl Quorum {
             leader.replicas.iter().filter(|(key, _)| !voters.contains(**key) && key.id >= NodeId(0));
         let observers = observers.map(|(key, progress)| replica_state(*key, Some(progress)));
 
+        // The high watermark is unknown until this leader has committed a record of its own epoch, because an earlier
+        // leader may have committed more than this one knows.
         let partition = PartitionData {
             partition_index: 0,
             error_code: ErrorCode::NONE,

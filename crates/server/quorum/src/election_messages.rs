@@ -183,6 +183,8 @@ impl InboundRequest {
             successors.extend(ids.map(|id| ReplicaKey::new(NodeId(*id), DirectoryId::default())));
         }
 
+        // A voter lists its default listener first, and only that one is used. The request has no directory id for the
+        // leader, so the sender's key gets the default.
         let endpoint = request.leader_endpoints.first();
         let body = RaftRequest::EndEpoch {
             epoch: LeaderEpoch(partition.leader_epoch),

@@ -188,6 +188,7 @@ fn new_fetch_request(
     high_watermark: Option<Offset>,
     sender: &RequestSender,
 ) -> fetch_request::FetchRequest {
+    // The size of the response is limited by the request's `max_bytes` below. `partition_max_bytes` is not used.
     let partition = fetch_request::FetchPartition {
         partition: 0,
         current_leader_epoch: epoch.0,

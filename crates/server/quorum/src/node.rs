@@ -295,6 +295,8 @@ impl Quorum {
     pub fn next_request(&mut self, now: Now) -> Option<OutboundRequest> {
         self.last_request += 1;
         let number = self.last_request;
+
+        // A leader that is adding a voter first asks that voter for its `kraft.version` range, with ApiVersions.
         if let Some((destination, body)) = self.next_api_versions_request(number) {
             return Some(OutboundRequest { number, recipient: destination, body });
         }
@@ -305,6 +307,8 @@ impl Quorum {
         let endpoint = self.local.endpoints.first().cloned();
         let (round, is_pre_vote) = match &mut self.role {
             Role::Unattached(_) | Role::Follower(_) => {
+                // A membership request updates this voter's entry, or lets an observer join the voter set
+                // automatically.
                 let request = self.next_fetch(now).or_else(|| self.next_membership_request(number, now));
                 return request.map(|(destination, body)| OutboundRequest {
                     number,
@@ -364,6 +368,8 @@ impl Quorum {
         let is_leader = self.is_leader();
         let granted = response.content == Payload::Vote(true) || is_leader;
         if self.role.round().is_some_and(|round| round.on_response(number, granted)) {
+            // Each of these does nothing in another role than its own: Prospective counts pre-votes, and Candidate
+            // counts votes.
             self.count_pre_votes(now, effects);
             self.count_votes(now, effects);
         } else if is_leader {

@@ -61,6 +61,8 @@ impl Quorum {
             }
             RaftRequest::Vote(vote) => self.handle_vote_request(request.key, vote, now, effects),
             RaftRequest::BeginEpoch { epoch, voter, endpoint } => {
+                // The leader and the epoch are applied even if the request was meant for another replica key, such as
+                // this node with an earlier directory. Only the response reports that mismatch.
                 let code = self.handle_leader_epoch(*epoch, request.key, endpoint.clone(), now, effects);
                 let is_recipient = voter.is_none_or(|voter| voter.is_same(self.local.key));
                 let code = if code == ErrorCode::NONE && !is_recipient {
@@ -73,6 +75,8 @@ impl Quorum {
             RaftRequest::EndEpoch { epoch, successors, endpoint } => {
                 let code = self.handle_leader_epoch(*epoch, request.key, endpoint.clone(), now, effects);
                 if code == ErrorCode::NONE {
+                    // The leader has resigned, so this replica shortens its fetch timeout by its position among the
+                    // successors.
                     self.on_leader_resigned(successors, now);
                 }
                 (code, Payload::Nothing)

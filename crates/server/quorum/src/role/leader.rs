@@ -107,6 +107,8 @@ impl Quorum {
             [self.local.key.id].into_iter().chain(candidate.round.voters_with_result(true)).collect();
         assert!(self.is_elected_by(granting.len() - 1), "a leader has the votes of a majority");
 
+        // The vote need not be kept, because a replica that knows the leader of its epoch grants no other vote in that
+        // epoch.
         self.state.leader_id = Some(self.local.key.id);
         self.state.voted = None;
 
