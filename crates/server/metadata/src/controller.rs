@@ -336,6 +336,8 @@ impl LeaderState for Controller {
             || request.client.as_ref().map_or_else(Principal::anonymous, |client| client.principal.clone());
 
         // `loss_log::log_request` logs who has asked for a change that may destroy records, such as a topic deletion.
+        // `write_configs` also starts the unclean elections at once if the records change
+        // `unclean.leader.election.enable`.
         match &request.body {
             ControllerRequestBody::CreateAcls(body) => write(
                 acls::create(image, self.has_authorizer, body, self.random.as_mut()),

@@ -215,7 +215,8 @@ impl MetadataReplica {
             load::load(&mut log, &files, &settings.cluster_id, settings.static_voters.as_ref(), now)?;
         let quorum = open_quorum(&settings, &log, &files, &loaded, now)?;
 
-        // A sole voter has no other replica from which to fetch the committed records that its log has lost.
+        // A sole voter has no other replica from which to fetch the committed records that its log has lost. Any other
+        // replica fetches them again, and lowers its committed offset to the end of its log.
         let log_end = log.ends().log_end;
         let known = committed.offset();
         if log_end < known && quorum.is_voter() && quorum.history().voters().len() == 1 {
@@ -225,6 +226,8 @@ impl MetadataReplica {
         }
         committed.set(known.min(log_end))?;
 
+        // `loaded.committed` is the state that is known to be committed, and `loaded.state` is the state at the log
+        // end offset.
         let controller = Controller::new(settings.controller.clone(), settings.node_id, random, bootstrap);
         let mut shard = Shard::new(loaded.committed.clone(), controller);
         shard.load(loaded.committed, loaded.committed_end, loaded.state.clone(), log_end);
@@ -436,6 +439,9 @@ impl MetadataReplica {
                 quorum::Effect::Changed(id, outcome) => self.on_voter_change(id, outcome),
                 quorum::Effect::Elected(epoch) => {
                     tracing::info!(epoch = epoch.0, "became the leader of the metadata quorum");
+
+                    // The new active controller may write its activation records, which `handle_outputs` stages in the
+                    // log.
                     self.shard.elected(epoch, self.log.ends().log_end, now, &mut self.outputs);
                     self.handle_outputs(now);
                     self.log.write_staged(now)?;
@@ -451,6 +457,8 @@ impl MetadataReplica {
                 quorum::Effect::HighWatermark(offset) => self.commit(offset),
                 quorum::Effect::Replicate(bytes) => self.replicate(bytes, now)?,
                 quorum::Effect::Follow(offset) => {
+                    // `offset` is the leader's high watermark, which may be beyond the end of this log. The local high
+                    // watermark is capped at that end, and `follow_high_watermark` returns it only if it has advanced.
                     self.leader_high_watermark = offset;
                     if let Some(offset) = self.quorum.follow_high_watermark(offset) {
                         self.commit(offset);
@@ -509,7 +517,8 @@ impl MetadataReplica {
             self.snapshots.committed(appended.size, appended.timestamp);
         }
 
-        // The broker treats logs of unknown topics as strays, so the first image must include all committed records. A
+        // The broker treats logs of unknown topics as strays, so the first image must include all committed records.
+        // `is_partial` says that the committed state does not yet cover all local records below the high watermark. A
         // replica is current if it leads, or has reached the leader's last reported high watermark.
         let is_partial = self.shard.committed_end() < high_watermark.min(self.log.ends().log_end);
         if !self.has_published && (is_partial || !self.is_current()) {
@@ -518,7 +527,7 @@ impl MetadataReplica {
 
         let image = self.shard.committed().published();
         // After a reload from disk, the committed image may be older than the published one. Publication must never go
-        // backwards.
+        // backwards. `kraft.version` counts as progress too, because a control record sets it.
         let progress = |image: &Image| (image.offset(), image.kraft_version);
         if self.has_published && progress(image) <= progress(&self.published) {
             return;

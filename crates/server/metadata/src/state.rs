@@ -111,7 +111,8 @@ impl ReplicatedState for State {
 
         self.image.replay(stamp, record)?;
 
-        // An unclean election is remembered with its leader epoch.
+        // An unclean election is remembered with its leader epoch. The record does not carry that epoch, so it is read
+        // from the image after the replay.
         if let MetadataRecord::PartitionChange(record) = record {
             self.note_election(record);
         }

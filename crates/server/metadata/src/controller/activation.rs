@@ -33,7 +33,8 @@ pub(crate) fn records(
         }));
     }
 
-    // The bootstrap records set `metadata.version`, so level 0 means that no bootstrap has taken effect.
+    // The bootstrap records set `metadata.version`, so level 0 means that no bootstrap has taken effect. The published
+    // image leaves out the open transaction, which may be an interrupted bootstrap.
     let is_empty = state.published().feature(METADATA_VERSION) == 0;
     if is_empty {
         let transactional = bootstrap_level(bootstrap, METADATA_VERSION) >= level::METADATA_TRANSACTIONS;

@@ -81,8 +81,8 @@ impl Brokers<'_> {
             return Err(ErrorCode::INVALID_REQUEST);
         }
 
-        // There is no record if nothing changes. A record bumps the partition epoch, and sets only the fields that
-        // change.
+        // `change` runs an election for the target, which may also complete a reassignment. There is no record if
+        // nothing changes. A record bumps the partition epoch, and sets only the fields that change.
         let target = Target { isr, recovery, ..Target::of(partition) };
         let record = change(image, topic, index, target, self.defaults);
         let changed = |numbers: &Option<Vec<i32>>, before: &[NodeId]| {

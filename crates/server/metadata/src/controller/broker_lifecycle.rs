@@ -380,6 +380,9 @@ impl<'a> Brokers<'a> {
         if metadata_version >= level::DIRECTORY_ASSIGNMENT {
             let is_lost = |directory: &DirectoryId| request.offline_log_dirs.contains(&directory.0);
             let lost: Vec<_> = broker.directories.iter().copied().filter(is_lost).collect();
+
+            // `elect` returns the partition changes that take the directory's replicas out of their ISRs and
+            // leaderships. The registration then lists only the directories that remain.
             for directory in &lost {
                 let change = BrokerEvent::lost(broker.id, *directory);
                 records.extend(self.elect(change));
@@ -393,6 +396,8 @@ impl<'a> Brokers<'a> {
             }
         }
 
+        // A cordoned directory gets no new replicas (KIP-1066). The image keeps the list sorted, so the reported list
+        // is sorted for the comparison.
         let Some(cordoned) = &request.cordoned_log_dirs else { return };
         let mut sorted: Vec<_> = cordoned.iter().map(|id| DirectoryId(*id)).collect();
         sorted.sort_unstable();

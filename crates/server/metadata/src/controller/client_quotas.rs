@@ -23,6 +23,7 @@ pub(super) fn alter(
     let count = request.entries.iter().map(|entry| entry.ops.len()).sum();
 
     for entry in &request.entries {
+        // The parts are sorted, so that an entity is the same key in whatever order the request lists them.
         let mut entity: QuotaEntity = entry
             .entity
             .iter()
@@ -35,6 +36,8 @@ pub(super) fn alter(
         } else {
             Err("Ignoring duplicate entity".to_owned())
         };
+
+        // `count` covers the whole request, so every entity fails if the records might not fit one batch.
         let (error_code, error_message) =
             code_and_message(check_record_count(count).and(checked.map_err(Refusal::invalid_request)));
 

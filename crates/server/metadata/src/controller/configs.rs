@@ -143,6 +143,8 @@ impl AlterConfigs<'_> {
         records: &mut Vec<MetadataRecord>,
     ) -> Result<(), Refusal> {
         let resource = resource(request.resource_type, &request.resource_name)?;
+
+        // `visible_config` leaves out the configs in which mirrors store their state.
         let current = self.image.visible_config(&resource);
 
         // Mirror commands arrive as configs with a reserved prefix: for the cluster, which is the broker resource with
@@ -216,6 +218,8 @@ impl AlterConfigs<'_> {
         is_from_mirror: bool,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<(), Refusal> {
+        // A broker config counts as changed even with the same value, because writing it makes the broker reload a
+        // file such as a keystore.
         let is_new = |name: &str, new: &Option<String>| {
             resource.kind == ResourceType::Broker || current.get(name).map(AsRef::as_ref) != new.as_deref()
         };
@@ -245,6 +249,8 @@ impl AlterConfigs<'_> {
             }
         }
 
+        // A user must not change a config that a mirror copies, because the log cleaner might remove records before
+        // the mirror could undo the change.
         if !is_from_mirror {
             mirrors::check_not_copied(self.image, resource, changes.keys().chain(dropped).copied())?;
         }

@@ -185,6 +185,8 @@ impl Tokens {
         now: WallTime,
     ) -> Result<(MetadataRecord, i64), ErrorCode> {
         let key = self.key(image)?;
+
+        // No HMAC is stored, so each token's HMAC is derived from its id for the comparison.
         let token = image
             .delegation_tokens()
             .find(|token| secrets_match(&token_hmac(key, &token.token_id), hmac))

@@ -187,6 +187,8 @@ pub(super) fn decide(
             mirror.started = started;
         }
         MirrorCommand::Update(settings) => {
+            // The source cluster's id ties the mirror to one cluster. It can be set once, but not changed or removed.
+            // An empty value removes a setting.
             let source = mirror.settings.get(SOURCE_CLUSTER_ID).cloned();
             for (name, value) in settings {
                 if value.is_empty() {
@@ -214,6 +216,8 @@ pub(super) fn decide(
             mirror.started = mirror.started.map(|started| format!("{started},{patterns}"));
         }
         MirrorCommand::SetState(state) => {
+            // A paused or stopped mirror will not replace the topics that it has reserved, so they become writable
+            // again.
             if matches!(state, State::Paused | State::Stopped) {
                 release_topics(image, &name, records)?;
             }

@@ -330,7 +330,8 @@ impl<'a> Election<'a> {
         partition: &Partition,
         mut target: Target,
     ) -> Option<PartitionChangeRecord> {
-        // `min_insync_replicas` is `None` if ELR is disabled.
+        // A reassignment completes only if enough of the remaining replicas are in the ISR, because the removed
+        // replicas are deleted. `min_insync_replicas` is `None` if ELR is disabled, and one replica is then enough.
         target.complete_reassignment(self.min_insync_replicas.unwrap_or(1));
         let Target { replicas, adding, removing, isr, recovery, .. } = &target;
         let (mut elr, mut last_known) = self.eligible(partition, isr);
@@ -373,7 +374,8 @@ impl<'a> Election<'a> {
             last_known.clear();
         }
 
-        // The ISR may become empty only with ELR. The outgoing leader then goes to the front of the last known ELR.
+        // The ISR may become empty only with ELR. The outgoing leader then goes to the front of the last known ELR,
+        // where rule 4 looks for the last known leader.
         let may_be_empty = self.min_insync_replicas.is_some();
         if resets_isr {
             record.isr = Some(vec![id.0]);

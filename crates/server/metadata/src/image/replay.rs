@@ -76,7 +76,7 @@ impl Image {
             MetadataRecord::FeatureLevel(record) => {
                 let name = record.name.as_str();
                 // A newer `metadata.version` is refused, because the records that follow it may be unknown or have
-                // another meaning.
+                // another meaning. `check_level` fails for such a level, and supplies the message.
                 if name == super::METADATA_VERSION
                     && record.feature_level > crate::record_versions::level::LATEST
                 {

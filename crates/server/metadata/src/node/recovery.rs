@@ -236,6 +236,8 @@ impl StoredMetadata {
         let batch = control_batch(log.staged_end(), epoch, now.wall, &controls);
         append(&mut log, epoch, batch, now)?;
 
+        // Only the voter whose log is the source is known to have kept its disk. The brokers on all other voters are
+        // fenced.
         let lost = summary.voters.iter().copied().filter(|id| *id != source.key.id);
         let metadata_version = loaded.state.image().feature(METADATA_VERSION);
         let records = fence_offline(loaded.state, lost, log.staged_end(), epoch)

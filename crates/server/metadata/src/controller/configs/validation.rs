@@ -39,6 +39,9 @@ pub(super) fn resource(
         ResourceType::Topic => {
             topic_names::validate(name)
                 .map_err(|reason| Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, reason))?;
+
+            // The two `check_topic` calls keep schema validation and replication through the object store off internal
+            // topics. `check_change` has the rules that depend on the previous overrides.
             let before = image
                 .visible_config(resource)
                 .iter()

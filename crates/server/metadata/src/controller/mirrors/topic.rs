@@ -284,6 +284,9 @@ impl<'a> TopicDraft<'a> {
         assert_eq!(stop.is_some(), matches!(next, Stopping | Stopped), "a topic has a stop until it rejoins");
 
         let mirror = self.mirror.as_mut().expect("it has a state");
+
+        // `is_rejoining` marks a truncation that undoes a stop, and with it what the source's groups have read in this
+        // cluster. The mark lasts until the topic leaves `Truncating`.
         mirror.is_rejoining = next == Truncating && (state == Stopped || mirror.is_rejoining);
         mirror.state = next;
         mirror.version += 1;
@@ -351,8 +354,9 @@ fn change_partition(stored: &mut PartitionMirror, change: PartitionChange) -> Re
         PartitionChange::Begin(offset @ 0..) => {
             stored.begin = offset;
 
-            // `position(0)` is the end of the last lost range, or `begin` if that is higher. So `keeps_records` is
-            // cleared once `begin` has passed all lost ranges.
+            // `keeps_records` says that the copy continues after lost offsets and deletes no records. `position(0)` is
+            // the end of the last lost range, or `begin` if that is higher. So `keeps_records` is cleared once `begin`
+            // has passed all lost ranges.
             stored.keeps_records &= offset < stored.position(0);
         }
         // A leader repeats a command whose response it has missed.
@@ -370,7 +374,8 @@ fn change_partition(stored: &mut PartitionMirror, change: PartitionChange) -> Re
             }
         }
         PartitionChange::Lost(mut lost) if (0..lost.end).contains(&lost.start) => {
-            // A new leader may have a shorter log, and so report a range that overlaps earlier ones.
+            // A new leader may have a shorter log, and so report a range that overlaps earlier ones. Those are merged
+            // into the new range. If the list is full, its last range is merged too, even without an overlap.
             while let Some(last) = stored
                 .lost
                 .last()

@@ -123,6 +123,8 @@ impl CreateTopics<'_> {
         let commands = mirrors::commands(self.access, configs, reports::mirrors::decode)?;
 
         // A mirror may replace a topic that it has reserved. The name then exists already, so it is not checked.
+        // `check_letter_case` matters on a file system that ignores case, where the topics `A` and `a` would need the
+        // same directories.
         let replaced = mirrors::replaced_topic(self.image, &topic.name, &commands);
         if replaced.is_none() {
             self.check_name(&topic.name)?;

@@ -114,6 +114,9 @@ impl DeleteTopics<'_> {
     ) {
         for name in &requested.names {
             let refused = |code: ErrorCode| failure(Some(name), TopicId::ZERO, Refusal::of(code));
+
+            // The permission to describe is checked before the topic is looked up, so that a client without it cannot
+            // learn whether the topic exists.
             if !self.access.may_describe(name) {
                 results.push(refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
                 continue;
