@@ -118,6 +118,7 @@ impl LeaderState for GroupCoordinator {
     fn decide(&mut self, view: View<'_, Groups>, now: Now, ticket: Ticket, request: Request) -> Decision {
         let Request { client, body } = request;
         if let GroupRequest::UpdateContext { now: coordinator_context, deleted_topics } = body {
+            // A new metadata image marks every group for a refresh of its topic metadata.
             self.transient_state
                 .metadata_changed(&self.coordinator_context.image, &coordinator_context.image);
             self.coordinator_context = coordinator_context;
@@ -131,7 +132,8 @@ impl LeaderState for GroupCoordinator {
         }
 
         // During an online migration, a consumer group also serves the requests of the classic protocol. The guarded
-        // arms route those requests.
+        // arms route those requests. The guard of JoinGroup covers all other group types, because a JoinGroup replaces
+        // an empty consumer or streams group with a classic group, and must be refused by a share group.
         self.with_context(&view, now, &client, |classic, transient_state, context| match body {
             GroupRequest::JoinGroup(request)
                 if context

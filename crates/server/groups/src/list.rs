@@ -76,7 +76,8 @@ pub fn list(
     groups: &Groups,
     request: &ListGroupsRequest,
 ) -> Vec<ListedGroup> {
-    // A classic group that is not in memory has no members.
+    // A classic group that is not in memory has no members. A group in memory can be ahead of the log, so
+    // `committed_state` reports it as Stable only once the record with its assignment is committed.
     let classic = groups.classic.iter().map(|(id, record)| {
         let (state, protocol_type) = match coordinator.classic.get(id) {
             Some(group) => (group.committed_state(record), group.protocol_type().unwrap_or_default()),

@@ -131,7 +131,8 @@ impl ReplicatedState for Groups {
             GroupRecord::GroupMetadata(key, Some(value)) => {
                 self.classic.insert(key.group.as_str().into(), Arc::new(value.as_ref().clone()));
 
-                // Any share or streams group with the same id is dropped.
+                // `forget_shadowed` drops any share or streams group with the same id. Releases that ignored those two
+                // types may have reused an id without writing tombstones.
                 self.forget_shadowed(&key.group);
             }
             GroupRecord::GroupMetadata(key, None) => {

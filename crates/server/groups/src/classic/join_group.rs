@@ -173,6 +173,8 @@ impl GroupUpdate<'_> {
         self.out.decision.records.push(group.record());
         let mut response = group.join_response(&id);
         if self.context.client.api_version >= SKIP_ASSIGNMENT_FROM {
+            // The leader gets the member list as usual, but `skip_assignment` tells it to compute no assignment,
+            // because a Stable group ignores the assignment in a SyncGroup.
             response.skip_assignment = group.is_leader(&id);
             response.members = if response.skip_assignment { group.member_list() } else { Vec::new() };
         } else {

@@ -151,7 +151,7 @@ impl GroupUpdate<'_> {
             member.is_new = false;
             self.out.reset_session_timeout(member);
 
-            // A member without a pending JoinGroup has no request to answer.
+            // A static member stays in the group even if it has not rejoined, and then has no JoinGroup to answer.
             let Some(join) = join else { continue };
             let is_leader = group.leader.as_ref() == Some(&member.id);
             let members = if is_leader { std::mem::take(&mut member_list) } else { Vec::new() };
@@ -160,6 +160,7 @@ impl GroupUpdate<'_> {
             self.out.respond(join.ticket(), Reply::JoinGroup(response));
         }
 
+        // The members have the rebalance timeout to send their SyncGroup. The timer removes those that have not.
         let rebalance_timeout_ms = group.members.rebalance_timeout_ms();
         self.out.arm(ClassicTimer::Sync, rebalance_timeout_ms);
     }

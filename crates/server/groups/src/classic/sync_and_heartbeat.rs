@@ -36,6 +36,8 @@ impl GroupUpdate<'_> {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
 
+        // `pending_sync` holds the members that have yet to send SyncGroup, and that the sync timer would remove. A
+        // group is Stable as soon as its leader has synced, so other members can still be pending then.
         let (State::Completing { pending_sync } | State::Stable { pending_sync }) = &mut group.state else {
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         };

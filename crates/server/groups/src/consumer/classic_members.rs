@@ -203,6 +203,9 @@ impl GroupUpdate<'_> {
         if !self.supports(request) {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL.into());
         }
+
+        // A new dynamic member must first learn its member id and join again with it (KIP-394), so that a client that
+        // retries its JoinGroup does not leave unused members behind.
         let instance_id = request.group_instance_id.as_deref();
         if is_unknown && instance_id.is_none() && client.api_version >= MEMBER_ID_REQUIRED_FROM {
             return Err(JoinRefusal { code: ErrorCode::MEMBER_ID_REQUIRED, member_id: id.to_string() });
@@ -241,13 +244,16 @@ impl GroupUpdate<'_> {
         let owned =
             migration::owned(embedded_protocol::partition_ids(owned, &self.context.coordinator.image));
 
+        // `joined_metadata` clears the member's regular expression, because the classic protocol has none. So
+        // `update_regex` reports a change if the member had one, as on the consumer protocol.
         let metadata = joined_metadata(&before, client, request, subscription);
         let has_new_names = self.update_member(&id, &before, metadata);
         let expression = self.update_regex(&id, &before).map_err(|refusal| refusal.code)?;
         let has_new_subscription = has_new_names || expression != RegexChange::Unchanged;
         self.maybe_bump_epoch(has_new_subscription);
 
-        // A downgrade computes no target assignment. If one is due, the classic group rebalances instead.
+        // A downgrade computes no target assignment. If one is due, the classic group rebalances instead, so the
+        // member is not reconciled to the outdated target either.
         let must_rebalance = self.group.assignment_epoch < self.group.epoch;
         if !downgrades {
             self.maybe_update_target_assignment(&id);
@@ -262,6 +268,8 @@ impl GroupUpdate<'_> {
             // The empty list means that no member leaves in this downgrade.
             self.downgrade(classic, &[], must_rebalance);
         } else {
+            // The member has rejoined, which cancels its join timeout. It must now send SyncGroup within its rebalance
+            // timeout.
             self.mark_rejoined(&id);
             self.arm(ConsumerTimer::Session(id.clone()), request.session_timeout_ms);
             self.arm(ConsumerTimer::Sync(id.clone()), request.rebalance_timeout_ms);

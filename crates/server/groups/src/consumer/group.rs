@@ -104,6 +104,9 @@ impl ConsumerGroup {
                 self.epoch = value.epoch;
                 self.metadata_hash = value.metadata_hash;
             }
+
+            // Only older Kafka versions wrote this record. Its content is not used: the flag makes the next metadata
+            // refresh write its tombstone.
             GroupRecord::ConsumerGroupPartitionMetadata(_, value) => {
                 self.has_partition_metadata = value.is_some();
             }

@@ -59,6 +59,9 @@ pub(crate) fn check(
     let require = |is_met: bool, message: &str| {
         if is_met { Ok(()) } else { Err(Refusal::new(ErrorCode::INVALID_REQUEST, message)) }
     };
+
+    // Before the version in which clients generate their ids, a joining member sends no id and gets one from the
+    // coordinator.
     let epoch = request.member_epoch;
     let needs_id = client.api_version >= CLIENT_MEMBER_ID_FROM || epoch > 0 || epoch == LEAVE_EPOCH;
     require(!needs_id || !is_blank(&request.member_id), "MemberId can't be empty.")?;
@@ -160,6 +163,8 @@ fn join_or_heartbeat(
     let response = update.heartbeat(request)?;
 
     // The classic group is released only after the heartbeat has succeeded, so a rejected heartbeat leaves it intact.
+    // Releasing cancels its timers, and fails its pending JoinGroup and SyncGroup requests so that those members
+    // rejoin. The converted members then need session timers in the consumer group.
     if is_classic {
         classic.release(context, name, ErrorCode::REBALANCE_IN_PROGRESS, &mut update.decision);
         update.start_classic_session_timers();
@@ -185,6 +190,8 @@ impl GroupUpdate<'_> {
         self.maybe_bump_epoch(has_new_names || expression == RegexChange::Resolved);
         self.maybe_update_target_assignment(&id);
 
+        // Any change of the expression counts here, even an unresolved one, because the member must revoke the topics
+        // that only its old expression matched.
         let owned = request.topic_partitions.as_deref();
         self.reconcile(&id, has_new_names || expression != RegexChange::Unchanged, owned)?;
         let settings = Settings::of(self.context, &self.id);

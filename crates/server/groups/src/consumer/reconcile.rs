@@ -89,6 +89,9 @@ impl Reconciliation<'_> {
         let is_wanted = |partition_id: PartitionId| {
             self.target.binary_search(&partition_id).is_ok() && is_subscribed(partition_id.0)
         };
+
+        // The member has to confirm a revocation only if it may still own one of those partitions: its request lists
+        // one, or lists no partitions at all. Otherwise they are dropped in this step.
         let (mut kept, to_revoke): (Vec<OwnedPartition>, Vec<OwnedPartition>) =
             member.assigned.iter().partition(|entry| is_wanted(entry.partition_id));
         if !to_revoke.is_empty() && self.still_owns(&to_revoke) {

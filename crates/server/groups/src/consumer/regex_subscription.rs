@@ -108,6 +108,8 @@ impl GroupUpdate<'_> {
             let before = self.group.expressions.get(text.as_str()).map_or(&[][..], |before| &before.topics);
             has_changed |= before != topics;
 
+            // The metadata offset and the time are stored, so that a later heartbeat can tell whether to resolve
+            // again: after new topics have appeared, or once the refresh interval has passed.
             let value = ConsumerGroupRegularExpressionValue {
                 topics,
                 version: image.offset().0,

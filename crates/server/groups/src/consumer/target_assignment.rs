@@ -52,7 +52,9 @@ impl ConsumerGroup {
             subscribed_topics[*number] = topics.find(self.topics_of(*subscription, image));
         }
 
-        // The assignor sees the members in the order in which Apache Kafka's `HashMap` would yield them.
+        // The assignor sees the members in the order in which Apache Kafka's `HashMap` would yield them, with the new
+        // members inserted last. That order decides which member gets an extra partition, so the same order gives the
+        // same assignment as Kafka's.
         let mut members: Vec<_> = self.members.iter().collect();
         java_order::sort_members(&mut members, |(id, _)| id, |(id, _)| is_new(id));
         let subscribers = members.iter().map(|(id, member)| {

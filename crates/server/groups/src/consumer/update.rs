@@ -176,6 +176,9 @@ impl<'a> GroupUpdate<'a> {
                 .topic_by_id(TopicId(topic))
                 .is_some_and(|topic| self.group.subscribes_to(&member, &topic.name))
         };
+
+        // `taken` holds the partitions of the target that other members still own. `next_state` returns `None` if the
+        // member's stored state is unknown, unless the request reports that the member owns nothing.
         let taken = self.owned_by_others(id, &target);
         let step = Reconciliation { target: &target, epoch, owned, has_new_subscription };
         let Some(next) = step

@@ -117,7 +117,8 @@ impl GroupDraft<'_, ShareGroup> {
             response.heartbeat_interval_ms = response.heartbeat_interval_ms.min(PENDING_INTERVAL_MS);
         }
 
-        // A member that names its previous epoch has missed a response.
+        // The assignment is sent if the request names another epoch than the member's, as after a missed response, if
+        // the request carries a subscription, as on a join, or if the assignment has changed.
         if request.member_epoch != before.epoch
             || request.subscribed_topic_names.is_some()
             || member.assigned != before.assigned

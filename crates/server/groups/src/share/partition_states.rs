@@ -68,6 +68,7 @@ impl GroupDraft<'_, ShareGroup> {
         attempts.in_flight.insert(self.id.clone(), ((attempts.last, self.group.membership.epoch), until));
 
         // A partition above its topic's last initialized partition was added to a topic that the group already reads.
+        // Such a partition starts at offset 0, so that none of its records is skipped.
         let initialized = &self.group.states.initialized;
         let is_added = |(topic, index): &(TopicId, PartitionIndex)| {
             let last = initialized

@@ -113,7 +113,8 @@ impl GroupDraft<'_, StreamsGroup> {
         let configured = ConfiguredTopology::new(&topology, &coordinator_context.image)?;
 
         // The member's tasks are checked against the topology only if the topics are ready, because the task counts
-        // may be unknown before.
+        // may be unknown before. Tasks that the member was assigned or is revoking always pass, because the topics may
+        // have shrunk since.
         check_tasks(
             &configured,
             owned.as_ref().filter(|_| configured.problem.is_none()),

@@ -38,7 +38,8 @@ impl StreamsGroup {
         // revocation.
         let may_own = |tasks: &Tasks| !tasks.is_empty() && owned.is_none_or(|owned| owned.intersects(tasks));
 
-        // `revoking_epoch` is the member's epoch if this step finds tasks to revoke.
+        // `revoking_epoch` is the member's epoch if this step finds tasks to revoke. A member that has just confirmed
+        // a revocation advances by one epoch even then, and any other member keeps its epoch.
         let revoking_epoch = match member.state {
             MemberState::Stable if member.epoch == target_epoch => return None,
             MemberState::Unrevoked if may_own(&member.revoking) => return None,

@@ -88,6 +88,8 @@ pub(super) fn metadata(
     let mut metadata = before.clone();
     metadata.client_id = client.id.clone();
     metadata.client_host = client.host.to_string();
+
+    // `validate` rejects static members, so no member has an instance id.
     metadata.instance_id = None;
     metadata.rack_id = request.rack_id.clone().or(metadata.rack_id.filter(|rack| !rack.is_empty()));
 
