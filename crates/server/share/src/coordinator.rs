@@ -180,6 +180,8 @@ impl ShareCoordinator {
         // The number of completed records is unknown (-1) until there is a start offset.
         let complete_count = if start_offset == NO_START_OFFSET { -1 } else { 0 };
         let state = State { state_epoch, leader_epoch, start_offset, complete_count, batches: Vec::new() };
+
+        // The two times are the snapshot's creation time and its write time.
         Ok(Some(store::snapshot(key, snapshot_epoch, &state, now.wall.0, now.wall.0)))
     }
 

@@ -160,7 +160,8 @@ impl SharePartition {
                 deliveries: span.deliveries.saturating_add(1),
             };
 
-            // The second argument says whether this is the first span of the log batch.
+            // The second argument says whether this is the first span of the log batch. Unless the acquisition is
+            // exact, the result's batch size can begin a new entry only there, so that it does not split a log batch.
             acquisition.add(&span, !has_acquired);
             self.counts.acquired += count;
             self.window.set(span);
