@@ -54,6 +54,9 @@ impl TransactionCoordinator {
             Ok(EndTxnOutcome::Prepare) => {
                 // `false`: the producer ends the transaction itself, and is not being fenced.
                 let mut prepared = transaction.prepared(committed, version, false, context.now.wall);
+
+                // If the epochs are exhausted, the producer continues under `next_id` with epoch 0 once the
+                // transaction has completed. The reply already names that id and epoch.
                 if version >= TRANSACTION_VERSION_2 && transaction.is_exhausted() {
                     let Some(new_id) = new_id else { return Decision::reply(Reply::NeedsProducerId) };
                     prepared.next_id = new_id;

@@ -92,6 +92,9 @@ impl TransactionCoordinator {
         let current = transaction.producer;
         let Some(expected) = expected else {
             let next = bump_epoch(transaction, new_id);
+
+            // `epoch_bumps` remembers a producer's own last bump, so that its retry gets the same response. A new
+            // instance fences that producer, whose retry must no longer succeed.
             if next.is_some() {
                 self.epoch_bumps.remove(id);
             }
