@@ -117,6 +117,8 @@ impl<T: SessionPartitions> FetchSessions<T> {
             }
         };
 
+        // The session keeps the address of the partitions' change set, which identifies those partitions when they are
+        // returned.
         let session = FetchSession {
             next_epoch: 1,
             by_id: request.by_id,
