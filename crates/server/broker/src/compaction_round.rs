@@ -56,6 +56,8 @@ impl<F: FnMut()> Cleaning<'_, F> {
     /// # Errors
     /// The log has changed since it was planned, or the disk failed.
     pub fn begin(&mut self, plan: Cleanable) -> Result<CleanJob, CleanError> {
+        // `retention_time` follows a jump of the wall clock only once the jump has lasted, so that a brief jump
+        // expires nothing.
         let dir = self.handle.shared.log_dir();
         let (job, now) =
             self.with_log(move |log, now| Ok((log.clean_job(&plan, dir.retention_time(now)), now)))?;

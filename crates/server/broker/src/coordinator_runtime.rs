@@ -224,6 +224,7 @@ impl<M: Logged> Coordinators<M> {
     fn handle(&mut self, event: Event<M>, now: Now, loads: &mut Vec<LoadJob<M>>) {
         match event {
             Event::Elected(election) => {
+                // A coordinator from an earlier leader epoch resigns first, and the state is loaded anew.
                 let partition = election.partition;
                 self.resign(partition);
                 loads.push(LoadJob::new(&election, &self.queue, self.settings.load_buffer_bytes));
@@ -241,6 +242,9 @@ impl<M: Logged> Coordinators<M> {
                     if let Some(last_broadcast) = &self.last_broadcast {
                         coordinator.submit(last_broadcast(), Box::new(|_| {}), now);
                     }
+
+                    // Records above the high watermark were loaded too. Replies that depend on them wait for their
+                    // commit, so the shard is asked to report it.
                     coordinator.await_commit(&self.queue);
                 }
             }

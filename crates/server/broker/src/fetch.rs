@@ -91,6 +91,9 @@ impl OpenTable {
         // An epoch of 0 or less marks a full fetch, which lists all its partitions.
         if session.epoch <= 0 {
             let mut table = kept.take().unwrap_or_default();
+
+            // `begin` has the partitions read again if the table was last used by another fetcher, or if the metadata
+            // has changed since a consumer's last request.
             table.begin(fetcher, broker.metadata_generation());
             table.replace(&request.topics, by_id, privileged);
             let session_id = broker.open_fetch_session(session, &table, now);
@@ -177,7 +180,8 @@ impl Fetch {
         let mut reads = reader.read(&mut self.open.table, &mut connection.ops);
         connection.ops.submit();
 
-        // A read is delayed if it waits for tiered storage.
+        // A read is delayed if it waits for tiered storage. Only the first attempt moves the deadline, so that later
+        // attempts cannot extend the wait.
         if reads.is_delayed && attempt == Attempt::First {
             // As in Kafka, a remote read has its own timeout.
             self.deadline = now.mono.plus_ms(broker.config().remote_fetch_max_wait_ms.into());
@@ -198,7 +202,9 @@ impl Fetch {
         self.open.table.settle(self.open.is_incremental);
         let missing = self.min_bytes.saturating_sub(reads.bytes).max(1);
         self.open.table.changes().wait(&connection.waker, missing as u64);
-        // The limit is read after the wait has begun, so that a concurrent `expedite_follower_fetches` is not missed.
+        // After `expedite_follower_fetches`, a follower's waits are short for a while, so that it soon adds the
+        // partitions that this broker has begun to lead. The limit is read after the wait has begun, so that a
+        // concurrent call is not missed.
         if self.fetcher.is_follower()
             && let Some(limit) = broker.follower_deadline_limit(now)
         {
@@ -250,6 +256,9 @@ impl Fetch {
             is_incremental: self.open.is_incremental,
             throttle_time_ms: throttle_time_ms.unwrap_or(0),
         };
+
+        // `send` only encodes the reply, and notes the sent offsets in the table. `settle` then spares the next
+        // request the partitions that are at their end and have no unsent offsets.
         let reply = response.send(&mut self.open.table, reads.found);
         self.open.table.settle(self.open.is_incremental);
 

@@ -486,6 +486,9 @@ fn warnings(broker: &Broker, now: Now) -> Vec<Finding> {
         if let Some(cause) = relay.cleanup_notice() {
             add(Code::StoreReplication, cause);
         }
+
+        // A bucket that keeps versions still bills for deleted objects, which matters only once a partition uses the
+        // relay.
         if let Some(cause) = relay.versioning_notice()
             && broker.partitions().iter().any(|handle| handle.shared.is_relayed())
         {

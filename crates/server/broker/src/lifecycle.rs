@@ -314,6 +314,8 @@ impl Lifecycle {
                 // again.
                 let sessions_ms = 2 * i64::from(self.broker.config().broker_session_timeout_ms);
                 self.duplicate = Duplicate::MayBePredecessor(now.mono.plus_ms(sessions_ms));
+
+                // The registration timeout starts again with the first such response, in `is_past_deadline` below.
                 self.registration_deadline = None;
             }
             Duplicate::MayBePredecessor(until) if until <= now.mono => {
@@ -336,7 +338,8 @@ impl Lifecycle {
     fn on_heartbeat(&mut self, response: &BrokerHeartbeatResponse, now: Now) {
         if let LifecycleState::EndingPreviousSession(_) = self.state {
             // The previous session is ended only once. Kafka's controller fences the predecessor, but would renew its
-            // session with each further heartbeat.
+            // session with each further heartbeat. After NOT_CONTROLLER the heartbeat has had no effect, so the
+            // predecessor is kept for another try.
             self.predecessor.take_if(|_| response.error_code != ErrorCode::NOT_CONTROLLER);
             self.state = LifecycleState::Registering(now.mono);
             return;
@@ -361,6 +364,8 @@ impl Lifecycle {
             return;
         }
 
+        // A fenced broker sends heartbeats often, so that it is unfenced as soon as it has caught up. One with a stuck
+        // disk asks to stay fenced, and need not hurry.
         let wait_ms = match response.is_fenced {
             _ if self.wants_shutdown => SHUTDOWN_HEARTBEAT_MS,
             true if self.broker.log_dirs().iter().any(|dir| dir.is_stuck()) => RETRY_MS,
@@ -369,6 +374,8 @@ impl Lifecycle {
         };
         if let LifecycleState::Registered { next_heartbeat, is_serving, .. } = &mut self.state {
             *next_heartbeat = now.mono.plus_ms(wait_ms);
+
+            // `is_serving` stays set if the broker is fenced again later.
             *is_serving |= !response.is_fenced;
         }
     }

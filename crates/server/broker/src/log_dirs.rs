@@ -92,6 +92,8 @@ impl LogDirs {
         for path in &paths {
             match LogDir::open(disk.clone(), path.as_str()) {
                 Ok(dir) => dirs.push(dir),
+
+                // Any error other than a disk failure is a mistake in the setup, and stops the startup.
                 Err(error) if error.kind() != ErrorKind::Storage => return Err(error.to_string()),
                 Err(error) if **path == config.metadata_log_dir => {
                     return Err(format!(
@@ -120,6 +122,9 @@ impl LogDirs {
             let id = dir.as_ref().and_then(|dir| dir.meta()?.directory_id);
             let state = LogDirState::new(path.into(), id, *path == config.metadata_log_dir, waker.clone());
             let state = Arc::new(state.on_disk(disk.clone(), config.broker.ottla_disk_reserve_bytes));
+
+            // A separate metadata directory is locked like the others, but hosts no replicas, so it is not among
+            // `states`.
             if config.log_dirs.contains(path) {
                 states.push(state.clone());
             }

@@ -134,6 +134,9 @@ impl OffsetQuery {
             }),
             EARLIEST => Some(with_epoch(ends.log_start)),
             EARLIEST_LOCAL => Some(with_epoch(ends.local_log_start)),
+
+            // The latest tiered offset is that of the last uploaded record. There is none if all uploaded records are
+            // below the log start offset.
             LATEST_TIERED => {
                 self.uploaded_end()?.filter(|end| *end > ends.log_start).map(|end| with_epoch(end.plus(-1)))
             }
@@ -142,7 +145,8 @@ impl OffsetQuery {
             timestamp => storage(handle, reader.offset_for_timestamp(timestamp))?,
         };
 
-        // Local retention may have deleted the first match meanwhile.
+        // A search comes here only if the whole log was local when the query was made. If the log's start is remote by
+        // now, local retention may have deleted the first match meanwhile, so the client must retry.
         if self.is_search() && handle.shared.is_remote(ends.log_start) {
             return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
         }

@@ -202,7 +202,8 @@ impl ReplicaManager {
         now: Now,
         write_checkpoints: impl Fn(&Broker),
     ) {
-        // `is_published` is false only in the first update since startup.
+        // `is_published` is false only in the first update since startup. A directory is unused if it has neither a
+        // checkpoint nor a replica in the metadata.
         if !self.is_published {
             self.has_new_dir = self.dirs.iter().any(|dir| self.is_unused(dir, &image));
         }
@@ -238,6 +239,9 @@ impl ReplicaManager {
         self.is_published = true;
 
         self.publish_and_notify(&before, &image, delta, now);
+
+        // The moves between directories that a restart has interrupted begin again, now that their replicas are
+        // hosted.
         self.resume_moves(now);
 
         // The other replicas are removed only now, when no request is routed to them any more.
@@ -260,7 +264,8 @@ impl ReplicaManager {
         now: Now,
         write_checkpoints: &impl Fn(&Broker),
     ) -> Vec<(&'a Topic, PartitionIndex)> {
-        // The producer ids in a restored topic must not be given out again.
+        // The producer ids in a restored topic must not be given out again, so this broker's block of ids is dropped
+        // if it begins below the restore's.
         let created = delta.topics_created.iter().filter_map(|id| image.topic_by_id(*id));
         let restore_of =
             |topic: &Topic| image.topic_config(&topic.name).get(RESTORE)?.parse::<Restore>().ok();
@@ -537,6 +542,7 @@ impl ReplicaManager {
         let shard = dir.shards[hash % dir.shards.len()].clone();
         let slot = shard.reserve();
 
+        // `open_tiered` gives a tiered log back its start offset, which may be below its first local segment.
         log.open_tiered(config.tiering);
         let reader = log.reader();
         let (name, state) = (topic.name.clone(), dir.state.clone());
@@ -549,8 +555,9 @@ impl ReplicaManager {
         }
 
         let is_tiered = config.tiering.is_some();
-        // The partitions of a topic that is created now have nothing in the store, unless a mirror creates a
-        // deleted topic again, with the same id.
+        // A tiered log must be compared with the store before it takes records, unless its topic is created now: by a
+        // later update than the first, and absent from the previous image. Such a topic has nothing in the store,
+        // unless a mirror creates a deleted topic again, with the same id.
         let is_created = self.is_published
             && config.writer == Writer::Clients
             && self.broker.image().partition(topic.id, index).is_none();
@@ -571,6 +578,8 @@ impl ReplicaManager {
         let handle = PartitionHandle { shard, slot, shared };
 
         self.broker.insert_partition(&self.writer, handle);
+
+        // `begin_tiering` starts the next round of tiered storage early, or logs an error if this broker has none.
         if is_tiered {
             self.begin_tiering(topic);
         }

@@ -93,6 +93,8 @@ impl Scrubber {
             broker.log_dirs().iter().for_each(|dir| dir.has_quarantined.store(true, Ordering::Release));
         }
 
+        // Only the first pass since startup runs at the configured rate. `next_check` returns a time while the bytes
+        // that are already verified exceed that rate.
         let rate = if self.passes > 1 { rate / LATER_PASS_DIVISOR } else { rate };
         if let Some(at) = self.throttle.next_check(Some(rate), now) {
             return Some(at);

@@ -83,6 +83,8 @@ impl BrokerSession {
         let caller =
             broker.access().caller(Principal::anonymous(), connection.peer, &connection.listener.name, false);
         let mut activity = ConnectionActivity::new(broker.activity(), &caller);
+
+        // A connection to a controller listener belongs to another node, and is not counted as a client's activity.
         if connection.listener.is_controller {
             activity.exclude();
         }
@@ -290,6 +292,7 @@ impl BrokerSession {
         // These two kinds of permission are checked here. The handlers check the others, resource by resource.
         let allowed = match permission {
             Permission::OnCluster(operations) => call.rights().cluster_any(operations).inspect(|()| {
+                // An API that ClusterAction allows is meant for other nodes, which client quotas must not slow down.
                 if operations.contains(&Operation::ClusterAction) {
                     call.connection_state.exempt_from_quotas();
                 }

@@ -354,6 +354,8 @@ impl Shard {
         let Some(op) = self.defer_if_parked(op) else { return };
         match op {
             Op::Append(append) => {
+                // A marker ends its producer's transaction, so the batches that still await their verification must
+                // not be appended after it.
                 if let Appender::Marker(part) = &append.appender {
                     self.verifications.on_marker(append.slot, &part.marker);
                 }
@@ -391,6 +393,8 @@ impl Shard {
             }
             Op::Adopt(adopt) => {
                 let slot = adopt.slot;
+
+                // `has_compacted` wakes the log cleaner.
                 effects.has_compacted |= adopt.config.cleanup_policy.compact;
                 self.adopt(*adopt, now);
                 // Records recovered after a crash may not be on disk yet. If the topic requires an fsync,

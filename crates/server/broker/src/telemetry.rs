@@ -127,6 +127,8 @@ impl Telemetry {
             return Err(ErrorCode::UNKNOWN_SUBSCRIPTION_ID);
         }
 
+        // An instance sends nothing after its last push, and only the principal that first used its id can replace its
+        // metrics.
         let previous = state.instances.get(&client.instance);
         if previous.is_some_and(|instance| instance.is_terminating || instance.principal != client.principal)
         {

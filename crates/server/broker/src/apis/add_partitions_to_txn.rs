@@ -40,6 +40,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         rights = Rights::UNRESTRICTED;
         call.connection_state.exempt_from_quotas();
     }
+
+    // A client cannot add an internal topic with this request. A broker can, because it adds the partition of the
+    // offsets topic for a TxnOffsetCommit.
     let authorize = |topic: &str| match !is_batch && Broker::is_internal(topic) {
         true => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
         false => rights.topic(Operation::Write, topic),
@@ -69,7 +72,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
             continue;
         }
 
-        // `version` is the producer's transaction version. A client that sends this request itself uses version 0.
+        // `version` is the producer's transaction version. A client that sends this request itself uses version 0, and
+        // a broker adds partitions only for producers of version 2.
         let (id, version) =
             (transaction.transactional_id.clone(), if is_batch { TRANSACTION_VERSION_2 } else { 0 });
         let operation = operation_of(&transaction, partitions, version);

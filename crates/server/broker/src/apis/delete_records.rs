@@ -113,6 +113,7 @@ fn advance_log_start(
     deadline: MonoTime,
     part: Part<LowWatermark>,
 ) -> Result<(), Error> {
+    // As in Kafka, records can be deleted only from a topic whose policy includes `delete`, or is empty.
     let policy = log.config().cleanup_policy;
     if policy.compact && !policy.delete {
         part.complete(Err(ErrorCode::POLICY_VIOLATION));

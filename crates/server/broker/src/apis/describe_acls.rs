@@ -40,6 +40,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         operation: acl.operation as i8,
         permission_type: acl.permission as i8,
     };
+
+    // The index lists the ACLs of one resource pattern together, so `chunk_by` gives one group for each pattern.
     let resources =
         acls.chunk_by(|acl, next| acl.resource() == next.resource()).map(|acls| DescribeAclsResource {
             resource_type: acls[0].resource_type as i8,

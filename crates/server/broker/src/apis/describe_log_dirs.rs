@@ -89,6 +89,9 @@ fn describe(
         partitions.sort_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic { name, partitions }
     };
+
+    // `is_cordoned` reads this broker's config. The directory is reported as cordoned only once the metadata agrees,
+    // because the controller places new replicas there until then.
     DescribeLogDirsResult {
         error_code: ErrorCode::NONE,
         log_dir,

@@ -46,6 +46,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     );
 
     // ACLs apply to a restricted caller, and cannot be checked before this node's metadata has caught up.
+    // NOT_CONTROLLER makes the forwarding broker try again.
     if caller.is_restricted && !call.broker.access().is_loaded() {
         return refuse(&call, ErrorCode::NOT_CONTROLLER);
     }

@@ -41,6 +41,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         call.connection_state.exempt_from_quotas();
     }
 
+    // The table has the fetch's partitions, with what was last read from each. `OpenTable::of` takes it from the
+    // request's fetch session, or reuses `cached_table`, that of the connection's last fetch without a session.
     let by_id = call.context.header.api_version >= TOPIC_IDS_FROM;
     let cached_table = &mut call.connection_state.fetch_table;
     let open = match OpenTable::of(call.broker, &request, by_id, &fetcher, cached_table, call.now) {

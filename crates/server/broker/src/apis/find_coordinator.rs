@@ -71,6 +71,8 @@ fn describe(
         let allowed = match request.key_type {
             GROUP => rights.group(Operation::Describe, key),
             TRANSACTION => rights.transactional_id(Operation::Describe, key),
+
+            // Only brokers talk to a share coordinator, so a share partition's key needs ClusterAction.
             _ => rights.cluster(Operation::ClusterAction),
         };
         allowed.map_err(|code| (code, code.message().to_owned()))?;

@@ -21,6 +21,8 @@ use crate::transactions::TransactionCoordinators;
 pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let request: InitProducerIdRequest = call.decode()?;
     let rights = call.rights();
+
+    // As in Kafka, an idempotent producer needs Write on at least one topic, or else IdempotentWrite on the cluster.
     let allowed = match &request.transactional_id {
         Some(id) => rights.transactional_id(Operation::Write, id),
         None if rights.may_write_any_topic() => Ok(()),

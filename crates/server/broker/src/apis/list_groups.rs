@@ -33,6 +33,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         if !rights.allows_on_cluster(Operation::Describe) {
             response.groups.retain(|group| rights.may_describe(ResourceType::Group, &group.group_id));
         }
+
+        // If a partition has failed, for example because it is still loading, the response has only the error and no
+        // partial list.
         if !response.error_code.is_none() {
             response.groups.clear();
         }

@@ -78,6 +78,7 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         full_response
     });
 
+    // Older versions of the request have no timeout, and get the broker's.
     let timeout_ms = Some(request.timeout_ms.into())
         .filter(|ms| *ms > 0)
         .unwrap_or(call.broker.config().remote_list_offsets_request_timeout_ms);
@@ -88,6 +89,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
 
         // A negative timestamp is a special value rather than a time to search for.
         let search = RemoteSearch::new(Some(query.timestamp).filter(|timestamp| *timestamp >= 0));
+
+        // `visible` hides a match that the client is not allowed to read yet, such as one above the high watermark.
         tiers.search_later(
             query.handle.shared.clone(),
             search,

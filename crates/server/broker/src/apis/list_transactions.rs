@@ -73,6 +73,9 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         response
             .transaction_states
             .retain(|state| rights.may_describe(ResourceType::TransactionalId, &state.transactional_id));
+
+        // If a partition has failed, for example because it is still loading, the response has only the error and no
+        // partial list.
         if !response.error_code.is_none() {
             response.transaction_states.clear();
         }

@@ -51,6 +51,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
     let (response, missing) =
         describe(call.broker, &call.context, &rights, &request, is_librdkafka, call.now);
 
+    // Only a node that is set up to wait for new topics does so, and never for a topic whose creation has failed
+    // before.
     let awaits_topics = call.broker.auto_creation().is_awaited(&missing);
     if !missing.is_empty() {
         call.broker.create_missing_topics(missing.clone());
@@ -94,8 +96,9 @@ fn describe(
     let topics = topics(broker, &image, rights, request, version, &mut missing);
 
     // A crashed broker stays in the list for a while, although it is fenced. Otherwise librdkafka is slow to find the
-    // new leader, and on a cluster with transactions its producer can hang (`may_hang`). See
-    // `crate::delayed_metadata_response`.
+    // new leader. On a cluster with transactions its producer can even hang (`may_hang`) if the list drops its group
+    // coordinator, so there the broker stays for longer, and this broker always lists itself. A request that names no
+    // topic gets only the unfenced brokers. See `crate::delayed_metadata_response`.
     let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let may_hang = is_librdkafka && image.topic_by_name("__transaction_state").is_some();
     let is_still_listed = |id: NodeId| {
@@ -112,6 +115,8 @@ fn describe(
         rack: endpoint.rack,
     });
 
+    // Clients cannot reach the controllers. As in Kafka, a random unfenced broker is named instead, because every
+    // broker forwards to the controller.
     let mut response = MetadataResponse {
         brokers: brokers.collect(),
         cluster_id: Some(image.cluster_id().to_owned()),
@@ -119,6 +124,8 @@ fn describe(
         topics,
         ..MetadataResponse::default()
     };
+
+    // Only versions 8 to 10 have this field.
     if request.include_cluster_authorized_operations && (8..=10).contains(&version) {
         response.cluster_authorized_operations = rights.cluster_operations();
     }
@@ -299,6 +306,8 @@ pub(super) fn partition_response(
     let is_listed = |node: &&NodeId| version > 0 || image.broker(**node).is_some_and(|broker| !broker.fenced);
     let ids = |nodes: &[NodeId]| nodes.iter().filter(is_listed).map(|node| node.0).collect::<Vec<_>>();
 
+    // A replica is offline if its broker is fenced or shutting down, or if its log directory has failed. A replica
+    // without an assigned directory depends only on its broker.
     let is_online = |replica: &NodeId| {
         let broker = image.broker(*replica).filter(|broker| broker.is_active());
         let directory = partition.directory(*replica).unwrap_or_default();
@@ -306,6 +315,8 @@ pub(super) fn partition_response(
     };
     let offline: Vec<_> = partition.replicas.iter().copied().filter(|replica| !is_online(replica)).collect();
 
+    // The second arm applies only to version 0, where the error tells the client that the list of replicas is
+    // incomplete.
     let error_code = match partition.leader {
         NodeId::NONE => ErrorCode::LEADER_NOT_AVAILABLE,
         _ if !partition.replicas.iter().all(|node| is_listed(&node)) => ErrorCode::REPLICA_NOT_AVAILABLE,

@@ -75,6 +75,8 @@ fn submit(
         });
     }
 
+    // A stable read goes through the state machine, because only its state has the writes that are not committed yet,
+    // such as the latest offsets of an open transaction.
     let request = group_fetch.request.clone();
     let on_reply = Box::new(move |result| {
         part.complete(group_fetch.complete(match result {

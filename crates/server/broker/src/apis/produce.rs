@@ -96,10 +96,15 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         }
     }
 
+    // Only a request that waits for followers has a timeout, after which its remaining partitions get
+    // REQUEST_TIMED_OUT.
     if waits_for_followers {
         tickets.expire_at(ticket, now.mono.plus_ms(request.timeout_ms.into()), pending);
     }
     effects.wake();
+
+    // `advance` submits or refuses the held batches if all their schema checks can end now. Otherwise the connection
+    // keeps the batches, and starts no other request meanwhile.
     if !held.is_empty() {
         let held = HeldProduce::new(held, request_bytes, request.timeout_ms, now.mono);
         held.advance(broker, connection_state, now);

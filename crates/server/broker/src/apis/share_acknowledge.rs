@@ -38,7 +38,11 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         )
     });
 
+    // `acknowledgements` validates each partition's batches. They may renew locks only if the request sets
+    // `is_renew_ack`.
     let partitions = acknowledgements(partitions, request.is_renew_ack);
+
+    // `Member::of` has already refused the request on a broker without a share worker.
     if let Some(shares) = call.broker.shares() {
         shares.submit(ShareRequest {
             member,

@@ -70,6 +70,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         Err(code) => error_response(Refusal::of(code)),
     });
 
+    // `acknowledgements` validates each partition's batches. They may renew locks only if the request sets
+    // `is_renew_ack`.
     let partitions = acknowledgements(partitions, request.is_renew_ack);
     let request = ShareRequest {
         member,
@@ -78,6 +80,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         fetch: Some(fetch),
         on_response,
     };
+
+    // `Member::of` has already refused the request on a broker without a share worker.
     if let Some(shares) = call.broker.shares() {
         shares.submit(request);
     }

@@ -143,6 +143,8 @@ impl TopicCreator {
             status.status_detail += &format!("; Creation failed: {}{more}.", errors.join(", "));
         }
 
+        // Topics whose creation has failed are tried again with each heartbeat. `create` skips only those whose
+        // creation is still in flight.
         creation.create(&self.broker, missing_topics, |body| {
             controller_request(&self.broker, &self.caller, &self.header, body, self.now)
         });

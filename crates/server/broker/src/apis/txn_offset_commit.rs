@@ -60,6 +60,8 @@ pub(crate) fn handle(mut call: Call<'_>) -> Result<(), Close> {
         return call.send_response(&respond(rejected));
     }
 
+    // The leadership is checked here already, so that a request at the wrong broker is refused before it can add a
+    // partition to the transaction.
     let PartitionIndex(index) = GroupCoordinators::partition_of(&image, &commit.group_id);
     let is_coordinator = image
         .topic_by_name(OFFSETS_TOPIC)

@@ -114,6 +114,8 @@ impl<M: Logged> CoordinatorPartition<M> {
             outputs: Vec::new(),
         };
 
+        // `elected` lets the state machine initialize itself from the loaded state, for example by starting its
+        // timers.
         active.shard.elected(self.epoch, loaded.log_end, now, &mut active.outputs);
 
         // The argument is the error for operations whose append has failed.

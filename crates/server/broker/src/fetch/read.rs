@@ -306,7 +306,9 @@ impl Reader<'_> {
         let from = position.fetch_offset;
         let mut up_to = self.fetcher.isolation.end(ends);
 
-        // A follower that reads from the object store gets extents, if the records have been uploaded.
+        // A follower that reads from the object store gets extents, if the records have been uploaded in the leader
+        // epoch that its fetch names. Without a usable extent, it gets records only up to the next extent, or up to
+        // those that are held for an upload.
         if self.fetcher.reads_store
             && from >= ends.log_start.max(ends.local_log_start)
             && let Some(log) =
@@ -321,6 +323,7 @@ impl Reader<'_> {
             }
         }
 
+        // Only a debugging consumer bypasses the cache: it compares replicas, so it must see what their files contain.
         if self.fetcher.may_read_cache()
             && let Some(batches) = partition.reader().read_cached(from, up_to, limits.cached_bytes)
         {
@@ -346,6 +349,8 @@ impl Reader<'_> {
             Err(ReadError::OffsetOutOfRange { .. }) if !partition.is_remote(from) => {
                 Err(ErrorCode::OFFSET_OUT_OF_RANGE)
             }
+
+            // A follower does not copy remote records. This error makes it restart its log after the remote segments.
             Err(ReadError::OffsetOutOfRange { .. }) if self.fetcher.is_follower() => {
                 Err(ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE)
             }

@@ -89,6 +89,8 @@ impl<'a> Resolver<'a> {
         let kept = before.map(|source| source.subscription).filter(|before| before.is_to(&handle.shared));
         let subscription = kept.unwrap_or_else(|| {
             entry.must_report = true;
+
+            // A follower reads up to the log end, and so waits for appends. A consumer waits for the high watermark.
             let awaited =
                 if self.fetcher.awaits_log_end() { Awaited::LogEnd } else { Awaited::HighWatermark };
             handle.shared.subscribe(changes, number, awaited)
@@ -99,6 +101,9 @@ impl<'a> Resolver<'a> {
             let image = self.broker.image();
             image.partition(topic, entry.index).is_some_and(|partition| partition.replicas.contains(&replica))
         };
+
+        // `throttle_rate` is set only for a follower outside the ISR, on a partition whose leader replica is listed as
+        // throttled.
         entry.source = Some(Source {
             generation: self.generation,
             subscription,

@@ -75,6 +75,10 @@ impl Moves {
 
             let dir = handle.shared.log_dir();
             let is_in_sync = partition.isr.contains(&node);
+
+            // A move that lacks space is reported at once, and the other causes only after a window without progress.
+            // A new replica that is in sync is sampled only when all new replicas are, so the move then waits for the
+            // remaining ones.
             let cause = if !is_in_sync && handle.shared.is_move_paused() {
                 format!("log directory {} has no space for it", dir.path().display())
             } else if !progress.is_stuck {

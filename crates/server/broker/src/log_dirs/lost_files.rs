@@ -91,7 +91,8 @@ impl LogDirs {
         }
 
         // Copied files are not trusted. A backup of a running broker agrees with its own inventory, but has another
-        // lock file. A backup of a stopped broker has an outdated epoch.
+        // lock file, or file times that a restore has set (`is_restored`). A clean shutdown needs no such proof,
+        // because a backup of a stopped broker has an outdated epoch.
         let is_original = predecessor.is_some() && !recorded.is_restored;
         let is_trusted = (is_inventory_current && is_original) || dir.clean_shutdown().is_some();
         if is_inventory_current && !is_trusted {
@@ -112,6 +113,8 @@ impl LogDirs {
             high_watermarks.insert(name.clone(), extent.high_watermark);
         }
 
+        // The old inventory becomes the new one, which describes the logs as they are now, and this process's lock
+        // file.
         recorded.epoch = self.previous.epoch.or(predecessor).unwrap_or(BrokerEpoch::NONE);
         recorded.lock = lock;
         recorded.logs = actual;

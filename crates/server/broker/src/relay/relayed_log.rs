@@ -119,6 +119,8 @@ impl RelayedLog {
         let was_held = std::mem::replace(&mut state.is_held, true);
         drop(state);
         relay.hold((!was_held).then(|| self.clone()), bytes as usize);
+
+        // This wakes only the followers that fetch directly. Those that read from the store wait for the upload.
         partition.written_and_held(bytes);
     }
 

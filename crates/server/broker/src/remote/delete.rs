@@ -87,6 +87,8 @@ impl Context {
         }
 
         for partition in abandoned {
+            // The image is read again, because `has_current_metadata` takes seconds, in which the topic may have
+            // appeared or be tiered again.
             let (image, segments) = (self.broker.image(), self.select(partition, |_, _| true));
             let Some((first, _)) = segments.first().filter(|_| is_abandoned(&image, partition.0)) else {
                 continue;

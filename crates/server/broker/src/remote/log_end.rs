@@ -58,6 +58,7 @@ impl Context {
         let ends = reader.ends();
         let is_restoring = replica.is_restoring();
         // The store is listed for an empty log, because `__remote_log_metadata` may have been lost on the same disk.
+        // During a restore, a log without records counts as empty at any offset.
         if ends.log_end == Offset::ZERO || (is_restoring && ends.log_start == ends.log_end) {
             self.import_stored_segments(replica).await?;
         }
@@ -143,6 +144,8 @@ impl Context {
             None => None,
         };
 
+        // The gap reaches from the newest segment to the backup's end. Without a segment it has only the last offset,
+        // which suffices to make the log continue after it.
         let offsets = previous.as_ref().map_or(end.plus(-1), |previous| previous.segment().end)..end;
         let earlier = previous.as_ref().map(|previous| RemoteStart::after(previous, Offset::ZERO).history());
         let (history, identity) = (

@@ -76,9 +76,14 @@ impl Context {
             Some(_) => Role::Follower,
             None => Role::Removed,
         });
+
+        // The number of led partitions stretches the interval between the sweeps of each.
         self.limits
             .led_count
             .store(tiered.values().filter(|replica| replica.shared().leads()).count(), Relaxed);
+
+        // Failures are forgotten for the cleanups that this broker no longer runs. Only the unfenced broker with the
+        // lowest id reviews the topic folders.
         tiers.cleanup_failures.lock().retain(|activity, _| match activity {
             Activity::Cleanup(index) => rounds.contains_key(index),
             Activity::ReviewTopicFolders => self.broker.is_among_first_brokers(1),
@@ -136,6 +141,8 @@ impl Context {
                 context.round(index, replicas).await
             });
         }
+
+        // The next round follows soon while a restore runs, or while a leader takes no records.
         is_restoring || has_closed
     }
 
@@ -151,6 +158,9 @@ impl Context {
 
         for replica in replicas {
             self.tiers.record_outcome(replica.shared(), Kind::ReadMetadata, &caught_up);
+
+            // Retention applies even if the read has failed, with the segments that the catalog already lists, because
+            // total retention needs no request to the store.
             if let Err(failure) = self.apply_retention(&replica).await {
                 tracing::debug!(partition = %replica.shared().name(), %failure, "retention is skipped");
             }
@@ -160,9 +170,12 @@ impl Context {
                 continue;
             }
 
+            // The replica is not closed, so an earlier failure of its log end check is cleared from the status.
             self.tiers.record_outcome(replica.shared(), Kind::CheckLogEnd, &Ok(()));
             self.start_repairs(&replica);
             if replica.check_leads(&self.broker).is_ok() {
+                // `roll_if_old` closes an active segment that has reached `ottla.remote.segment.ms`, so that it can be
+                // uploaded.
                 if let Err(failure) = self.roll_if_old(&replica).await {
                     tracing::debug!(partition = %replica.shared().name(), %failure, "the active segment stays open");
                 }

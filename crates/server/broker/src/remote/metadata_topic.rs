@@ -82,6 +82,8 @@ impl Context {
             self.tiers.catalog.lock().reset(index);
             next = Offset::ZERO;
         }
+
+        // A first read begins at the partition's log start offset, which may be above 0.
         if next == Offset::ZERO && next < end {
             next = self.list_offset(source, EARLIEST).await?;
         }
@@ -89,6 +91,9 @@ impl Context {
         while next < end {
             let fetched = self.fetch(source, shape.0, next).await;
             let mut catalog = self.tiers.catalog.lock();
+
+            // After OFFSET_OUT_OF_RANGE, the reset makes the next catch-up begin at the start of the partition. This
+            // one fails below.
             if matches!(&fetched, Err(code) if *code == ErrorCode::OFFSET_OUT_OF_RANGE) {
                 catalog.reset(index);
             }

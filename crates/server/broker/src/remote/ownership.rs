@@ -165,6 +165,8 @@ impl Context {
                 if !is_own {
                     return Err(NotOwner::OtherOwner { cluster_id: owner.cluster_id, generation }.into());
                 }
+
+                // The new marker keeps the topic ids of the one that it replaces.
                 own.topics.extend(owner.topics);
                 Some(generation)
             }
@@ -174,6 +176,8 @@ impl Context {
             }
         };
 
+        // Without the id of an internal topic, this cluster could not recognize its own marker, so it claims nothing
+        // yet.
         if own.topics.is_empty() {
             return Err(NotOwner::Unclaimed.into());
         }

@@ -192,6 +192,7 @@ impl PartitionShared {
                 Err(Delay::Failing)
             }
             Err(Miss::Corrupt(id, reason)) => {
+                // `reject` drops the corrupt segment from the cache, and has it downloaded again after a pause.
                 tiers.reject(self, id, reason);
                 Err(Delay::Failing)
             }

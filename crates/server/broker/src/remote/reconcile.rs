@@ -81,7 +81,8 @@ impl Context {
         let local_start = reader.ends().local_log_start;
         let (unknown, other_keys) = self.list_unknown(replica).await?;
 
-        // Unlisted segments that fill a hole in the log are added to the catalog.
+        // Unlisted segments that fill a hole in the log are added to the catalog. `remote_log` leaves out the segments
+        // that are known to be damaged, so their offsets count as holes, whereas `listed_log` below includes them.
         let (remote, history, log_start) =
             (self.remote_log(shared)?, reader.history(), reader.ends().log_start);
 
@@ -101,7 +102,8 @@ impl Context {
             self.record(&missing, &[SegmentState::CopyStarted, SegmentState::CopyFinished]).await?;
         }
 
-        // A new leader's log start offset may be below what its predecessor has deleted.
+        // A new leader's log start offset may be below what its predecessor has deleted. It advances to the first
+        // record that either tier has, but not beyond the recorded deletions, so that lost offsets are still reported.
         let first = self
             .listed_log(shared)?
             .spans(&history, log_start)
@@ -125,6 +127,7 @@ impl Context {
             }
         }
 
+        // Parked fetches are woken, because a hole that they wait at may be filled now.
         self.wake_readers(shared.replica());
         drop(permit);
         self.sweep(replica, &unknown, log_start).await?;
@@ -279,6 +282,8 @@ impl Context {
         }
         replica.check_leads(&self.broker)?;
 
+        // The catalog is read again, because it may list some of these segments by now. Each segment's objects are
+        // deleted in reverse order, manifest first, because a manifest means that its segment is complete.
         let (partition, prefix) = (replica.shared().replica(), &self.tiers.settings.key_prefix);
         self.catch_up_on(partition).await?;
         let known: BTreeSet<_> =

@@ -132,6 +132,8 @@ impl Context {
             segments.iter().filter(|segment| !segment.is_gap()).map(|segment| segment.end).max();
         segments.retain(|segment| Some(segment.end) <= records_end);
 
+        // The histories have diverged if a segment has a later epoch than this leader, or if the last batch that it
+        // shares with the local log differs.
         for segment in segments.iter().filter(|segment| !segment.is_gap()) {
             let offset = last_shared(segment);
             let is_local = offset >= segment.start.max(ends.local_log_start);

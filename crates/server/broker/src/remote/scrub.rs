@@ -154,6 +154,9 @@ impl Context {
             }
             damaged.insert(segment.id, suspect);
         }
+
+        // `on_scrubbed` replaces only the suspects that this scrub has seen, so those that were added meanwhile
+        // remain.
         self.tiers.partitions.update(shared.replica(), |state| state.on_scrubbed(&suspects, damaged));
         Ok(scrubbed)
     }

@@ -135,6 +135,9 @@ impl Context {
         let _permit = self.housekeeping_permit().await;
         let log_end = replica.shared().reader().ends().log_end;
         let unlisted = self.list_unknown(replica).await?.0;
+
+        // The cut was at the end of a segment. If it would now have to be lower, a segment that spans the log end has
+        // been uploaded since.
         if self.plan_cut(replica, log_end).await?.offset < log_end {
             return Err(Failure::Other("a former leader has uploaded truncated records".to_owned()));
         }

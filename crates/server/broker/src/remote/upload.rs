@@ -72,6 +72,8 @@ impl Context {
         self.check_owner().await?;
         let Some(local) = self.next_upload(replica)? else { return Ok(false) };
 
+        // An earlier attempt is resumed, with its segment id, if it is for the same segment and the catalog has at
+        // most its start.
         let is_resumable = |Attempt { segment, .. }: &Attempt| {
             segment.start == local.start
                 && self.state_of(segment).is_none_or(|state| state == SegmentState::CopyStarted)
@@ -90,6 +92,8 @@ impl Context {
         replica.check_leads(&self.broker)?;
         self.record(&segments, &[SegmentState::CopyFinished]).await?;
 
+        // `record` has replayed the metadata topic. Any other state means that the segment's deletion has begun
+        // meanwhile.
         *attempt = None;
         if self.state_of(&segments[0]) != Some(SegmentState::CopyFinished) {
             return Err(Failure::Obsolete);

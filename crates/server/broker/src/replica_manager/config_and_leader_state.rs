@@ -102,7 +102,8 @@ impl ReplicaManager {
         let is_empty_copy = is_elected && config.writer != Writer::Clients && ends.log_start == ends.log_end;
 
         // A replica that may lack records must compare its log with the object store before it leads. An in-sync
-        // follower has its leader's records, and need not.
+        // follower has its leader's records, and need not, but the ISR describes this process only once it is
+        // registered.
         if tiers.is_none() {
             shared.advance_store_check(CheckEvent::Waived);
         } else if !partition.isr.contains(&node) || is_unclean || is_empty_copy {
@@ -111,13 +112,16 @@ impl ReplicaManager {
             shared.advance_store_check(CheckEvent::Waived);
         }
 
-        // When the replication mode changes, the followers move the partition between their fetchers.
+        // A follower sends one fetch at a time, so its parked fetch is completed when it has a partition to add: after
+        // an election, during a reassignment, and when the replication mode changes, which moves the partition between
+        // its fetchers.
         let changes_mode = shared.is_relayed() != leader_and_isr.is_relayed;
         shared.set_leader_and_isr(&leader_and_isr);
         if is_elected || changes_mode || (leader_and_isr.leads() && !partition.adding_replicas.is_empty()) {
             self.broker.expedite_follower_fetches();
         }
 
+        // The new leader takes no records until its log end is checked, so the round that checks it starts at once.
         if let Some(tiers) = tiers
             && is_elected
             && shared.write_state().awaits_log_end_check()

@@ -72,6 +72,8 @@ impl Assignments {
         let is_registered = self.broker.producer_ids().epoch() != BrokerEpoch::default();
         let request = {
             let mut state = self.state();
+
+            // The reply's callback has no clock, so the backoff after a failure starts here.
             if std::mem::take(&mut state.has_failed) {
                 state.next = now.mono.plus_ms(RETRY_MS);
             }
@@ -99,6 +101,8 @@ impl Assignments {
                 other => {
                     tracing::warn!(?other, "AssignReplicasToDirs failed; retrying");
                     state.has_failed = true;
+
+                    // The assignments are retried, except where the replica has a newer one by now.
                     for (replica, dir) in in_flight {
                         state.pending.entry(replica).or_insert(dir);
                     }

@@ -207,6 +207,9 @@ impl ReplicaManager {
                 dir: path,
                 topic_partition: name.clone(),
                 topic_id: Some(topic),
+
+                // The default config lasts only until the caller adopts the log. The log is recovered as after a
+                // crash, because the move was interrupted.
                 config: Arc::default(),
             };
             Log::open(spec, Recovery { clean: false, ..Recovery::NEW }, now)
@@ -229,7 +232,8 @@ impl ReplicaManager {
                 continue;
             }
             if hosted.is_none() && self.topic_of(&future).is_some() {
-                // No deletion is recorded for this partition, and the future replica may be its only copy.
+                // The replica is not hosted here, but its folder has a topic id. No deletion is recorded for this
+                // partition, and the future replica may be its only copy.
                 let name =
                     future.topic_partition.renamed_dir(DirKind::Stray, Uuid::from_u128((self.random)()));
                 tracing::warn!(partition = %future.topic_partition, "renaming a stray future replica");
@@ -239,6 +243,8 @@ impl ReplicaManager {
                 continue;
             }
 
+            // The partial copy is removed. The move begins again only if the target is online, and the replica is not
+            // already there.
             self.remove_future(&future);
             let hosted = hosted.filter(|_| target.is_online());
             if let Some(handle) = hosted.filter(|handle| !Arc::ptr_eq(&handle.shared.log_dir(), &target)) {

@@ -48,6 +48,8 @@ impl ReplicaManager {
         if let Some(assigned_dir) = online.clone().find(|dir| self.dirs[*dir].state.id() == Some(assigned)) {
             return Some(assigned_dir);
         }
+
+        // The assigned directory is not among the online ones, so it may be an offline one that has the log.
         if any_offline && assigned != DirectoryId::UNASSIGNED {
             return None;
         }

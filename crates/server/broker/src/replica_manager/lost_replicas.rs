@@ -189,6 +189,9 @@ impl ReplicaManager {
             advance(shared, partition, node, can_report);
         }
 
+        // `repairs` has the offsets from which the next process must fetch again if this one dies, and the losses that
+        // the metadata does not show yet, which keep the broker fenced. An intact replica is passed too while any
+        // other is listed, because it may have an entry to remove.
         let repair = shared.repair();
         if repair != Repair::Intact || !self.repairs.incomplete.is_empty() {
             self.repairs.set(&shared.name(), repair.refetch_from());
@@ -210,6 +213,8 @@ impl ReplicaManager {
                 Some(DirectoryId::LOST)
             }
             _ if is_move_target_assigned() => assigned,
+
+            // A replica on a full disk leaves the ISR only if the others still meet `min.insync.replicas`.
             _ if dir.is_full() && self.isr_suffices_without_it(image, shared, partition) => {
                 Some(DirectoryId::FULL)
             }

@@ -46,7 +46,8 @@ impl ReplicaManager {
         let deleted = std::cell::LazyCell::new(deleted_topics);
         let is_obsolete = |node, id: TopicId, name: &TopicPartition, epoch: Option<LeaderEpoch>| {
             match image.partition(id, name.partition) {
-                // A log with a later leader epoch proves that the metadata has gone back.
+                // A reassigned replica is deleted only while its partition has a leader elsewhere. A log with a later
+                // leader epoch proves that the metadata has gone back.
                 Some(partition) => {
                     !partition.replicas.contains(&node)
                         && partition.leader != NodeId::NONE
@@ -69,7 +70,8 @@ impl ReplicaManager {
 
         for (name, mut logs) in std::mem::take(&mut self.found) {
             let was_hosted = self.repairs.was_hosted(&name);
-            // A crash during a log's creation leaves it empty, without an inventory entry or even a topic id.
+            // A log that the previous process did not host was copied here by an operator, and is kept unless it is
+            // empty. A crash during a log's creation leaves it empty, without an inventory entry or even a topic id.
             let is_empty = |log: &Log| log.ends().log_end == Offset::ZERO;
             let obsolete = logs.extract_if(.., |log| match log.topic_id() {
                 Some(id) => {

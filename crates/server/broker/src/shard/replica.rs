@@ -168,10 +168,13 @@ impl HostedReplica {
             followed: None,
         };
 
+        // The log uses its directory's journal whenever it has `flush.messages=1`.
         hosted.use_journal();
 
         // On a follower, `become_leader` does nothing.
         hosted.become_leader(now);
+
+        // `update_relay` opens the relayed log on the leader of a partition that replicates through the object store.
         hosted.update_relay();
         hosted.advance_high_watermark();
         hosted
@@ -297,7 +300,8 @@ impl HostedReplica {
                     self.sync_end = self.log.staged_end();
                 }
 
-                // `relayed` is set if the partition replicates through the object store.
+                // `relayed` is set if the partition replicates through the object store. `await_relay` lets the
+                // request give back its memory permit, which it must not hold while it waits for an upload.
                 if self.relayed.is_some()
                     && let Appender::Producer(part) = &mut appender
                 {
@@ -368,12 +372,19 @@ impl HostedReplica {
         }
         self.announce_other_changes();
         self.publish_producer_count();
+
+        // `committed` is the high watermark from before this run, so the health checks learn since when it has not
+        // moved.
         self.track_stall(committed, now);
 
         self.acknowledge(effects);
         self.complete_log_start_waiters(now);
+
+        // On a follower, the replica fetcher sends its next Fetch only after this report, which waits for a required
+        // fsync.
         self.notify_fetcher();
 
+        // If no fsync of the whole log is due, a background job still syncs the closed segments and new leader epochs.
         if !self.syncing {
             let job = if self.wants_sync(now) { self.log.sync_job() } else { self.log.background_sync_job() };
             if let Some(job) = job {
@@ -381,6 +392,9 @@ impl HostedReplica {
                 effects.syncs.push((slot, job));
             }
         }
+
+        // Two more jobs run off this thread: one persists a requested log start offset, and one hands the completed
+        // chunks of the active segment to the kernel for writing.
         if let Some(job) = self.log.log_start_job() {
             effects.log_start_jobs.push((slot, job));
         }

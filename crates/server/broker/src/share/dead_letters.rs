@@ -72,6 +72,8 @@ impl Write {
         let (topic, config) = destination(broker, &name)?;
         let image = broker.image();
         let count = image.topic_by_id(topic).map_or(1, |topic| topic.partitions.len().max(1));
+
+        // All dead letters of one source partition go to the same partition of the dead-letter topic.
         let partition = PartitionIndex(key.partition.0 % count as i32);
         let topic_limit = usize::try_from(config.max_message_bytes).unwrap_or(0);
 

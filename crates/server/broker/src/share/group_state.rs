@@ -171,6 +171,8 @@ impl ShareGroup {
                         *error = error.take().or(outcome.err());
                     }
 
+                    // The group forgets only the topics whose state is deleted in all partitions, so that a retry
+                    // finds the others.
                     let deleted =
                         topics.iter().filter(|(_, error)| error.is_none()).map(|(topic, _)| *topic).collect();
                     group.submit(Client::default(), ShareGroupRequest::Deleted(deleted), |reply| {

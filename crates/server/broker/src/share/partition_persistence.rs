@@ -359,6 +359,9 @@ impl Delivery {
         let Some(partition) = &mut self.partition else { return };
         if self.writing.is_none() && self.write_after.is_none() && partition.has_update() {
             let update = partition.take_update();
+
+            // `unwritten` are the requests that wait for these changes to be stored. They move to this write, and get
+            // their result when it completes.
             self.writing = Some((update.clone(), std::mem::take(&mut self.unwritten)));
             self.call(services.state_client, Operation::Write(update), Completion::Written);
         }

@@ -200,6 +200,8 @@ impl ShareRead<'_> {
         let mut used: Option<Range<usize>> = None;
         for batch in LogBatches::new(&piece) {
             let offered = batch.and_then(|batch| {
+                // A batch is aborted if its producer's last aborted transaction that begins at or before it has its
+                // marker after it.
                 let is_aborted = |producer| {
                     aborted
                         .range(..=(producer, batch.end_offset - 1))
@@ -228,6 +230,9 @@ impl ShareRead<'_> {
             }
 
             cursor = cursor.max(batch.end_offset);
+
+            // The response is one range of bytes, so a later acquired batch would bring along all the unused ones
+            // before it.
             let is_wasteful = used.as_ref().is_some_and(|used| batch.bytes.end - used.end > UNUSED_BYTES_MAX);
             if acquisition.is_full() || is_wasteful || self.partition.next_offset(cursor).is_none() {
                 break;

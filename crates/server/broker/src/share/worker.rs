@@ -175,6 +175,8 @@ impl ShareWorker {
                         group.settings = settings(broker, id);
                     }
                 }
+
+                // `check_leadership` fails a delivery if this broker no longer leads its partition in the same epoch.
                 for (key, delivery) in &mut self.deliveries {
                     delivery.check_leadership(broker);
                     if let Some(group) = self.groups.get(&key.group).filter(|_| has_new_configs) {
@@ -263,7 +265,8 @@ impl ShareWorker {
         }
 
         // An unused delivery is removed so that a later member loads the state again, because the group's offsets may
-        // be reset while it has no members.
+        // be reset while it has no members. If persistence is disabled, the delivery has the only copy of the state,
+        // and stays.
         let is_over = delivery.failure.is_some()
             || (delivery.is_idle()
                 && !self.sessions.is_fetched(&key.group, key.topic_partition())

@@ -263,6 +263,9 @@ fn ask_coordinators(broker: &Arc<Broker>, mut asked: Vec<OpenInPartition>, now: 
     let partitions =
         image.topic_by_name(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| topic.partitions.values());
     let mut leaders: Vec<_> = partitions.map(|partition| partition.leader).collect();
+
+    // Partitions without a leader are counted too, so that no transaction is denied while its coordinator may be
+    // offline.
     let partition_count = leaders.len();
     leaders.retain(|leader| *leader != NodeId::NONE);
     leaders.sort();

@@ -44,6 +44,7 @@ pub(super) fn write(
     // A dropped part counts as not written.
     let fallback = remaining.iter().map(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER).collect();
     let parts = gather(fallback, move |codes: Vec<ErrorCode>| {
+        // A partition that has seen a newer coordinator epoch shows that another coordinator has taken over.
         let fenced = codes.contains(&ErrorCode::TRANSACTION_COORDINATOR_FENCED);
 
         // INVALID_PRODUCER_EPOCH means that a partition already has a later transaction of the producer, and needs no

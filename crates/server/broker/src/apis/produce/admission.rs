@@ -101,6 +101,7 @@ fn validate(
         return Err(AppendRefusal::of(ErrorCode::INVALID_TOPIC_EXCEPTION));
     }
 
+    // A decoded request is always in memory, so this fails only for null records.
     let Some(Piece::Memory(batch)) = data.records else {
         return Err(AppendRefusal::new(ErrorCode::INVALID_RECORD, "the partition has no records"));
     };

@@ -161,6 +161,8 @@ impl HostedReplica {
         on_followed: &OnFollowed,
         now: Now,
     ) -> Result<Followed, Error> {
+        // A replica under repair truncates only now, when a leader has responded from which it can fetch the records
+        // again.
         if let Repair::Truncating(offset) = self.shared.repair()
             && let Some(followed) = self.truncate_for_repair(offset, log_start..high_watermark, now)?
         {
@@ -201,6 +203,9 @@ impl HostedReplica {
         if ends.log_end >= high_watermark && self.shared.advance_repair(Repair::Refetching, Repair::Intact) {
             tracing::info!(partition = %self.log.topic_partition(), "the replica is repaired");
         }
+
+        // Only committed records are deleted, so a follower that is behind the leader's log start offset follows it
+        // later.
         if log_start > ends.log_start && log_start <= ends.high_watermark {
             self.log.request_log_start(log_start);
             self.awaits_log_start = Some(on_followed.listener.clone());

@@ -204,7 +204,8 @@ impl HostedReplica {
         // The first argument is the highest epoch that a batch may have.
         self.stage_unchanged(LeaderEpoch(self.leader_and_isr.epoch.0 - 1), batches, now)?;
         if is_moved {
-            // The copy begins inside the first batch.
+            // The copy begins inside the first batch, so `begin_with` has moved the log back to that batch's base
+            // offset. The former log start offset is restored, after the high watermark, which it must not exceed.
             self.log.write_staged(now)?;
             self.log.set_high_watermark(before.log_start);
             self.log.advance_log_start(self.ends().high_watermark)?;

@@ -99,6 +99,8 @@ impl ShareWorker {
             response.partitions.entry(partition).or_default().acknowledge_error = result.err();
         }
 
+        // The session closes only after its last acknowledgements are applied, because closing releases the member's
+        // records.
         if request.session_epoch == FINAL_EPOCH {
             self.close_session(&request.session(), now);
         }
@@ -333,6 +335,8 @@ impl ShareWorker {
         if has_moved || pending.fetching.is_empty() {
             pending.deadline = now.mono;
         }
+
+        // The request is parked first, because `poll` finds it by its id, and responds at once if it can.
         let deadline = pending.deadline;
         self.park(id, pending, deadline);
         self.poll(broker, id, now);
@@ -384,7 +388,8 @@ impl ShareWorker {
             return is_over;
         }
 
-        // Nothing is acquired before `min_bytes` are available or the deadline has passed.
+        // Nothing is acquired before `min_bytes` are available or the deadline has passed. With a `min_bytes` of at
+        // most 1, any record suffices, so the bytes are not measured.
         let mut has_failure = false;
         let mut available_bytes = 0;
         for key in keys {
