@@ -199,6 +199,9 @@ impl Coordinator {
         // `None` asks for all topics.
         let mut source = mirror.source.metadata(None).await?;
         let view = mirror.view();
+
+        // A list of all topics leaves out those that the login may not describe, as if they were deleted, so the
+        // copied topics are asked for by name.
         mirror.source.add_denied_topics(&mut source, view.topics.keys()).await?;
 
         if source.cluster_id == view.image.cluster_id() {
@@ -219,6 +222,8 @@ impl Coordinator {
             return Ok((source, findings));
         }
 
+        // Once all topics have stopped, the ACLs and group configs follow the source only if it has new topics to
+        // mirror.
         let follows = is_following(view.definition.state)
             && (!has_stopped || !topics::new_topics(mirror, &view, &source).is_empty());
         if follows {
@@ -236,8 +241,9 @@ impl Coordinator {
         self.compare_starts(&view, &source, &mut findings).await;
         ended_queries::delete_topics(mirror, &view, &source, &mut findings).await?;
 
-        // Once the first topics exist, `start.at` is removed, because topics that appear later have no history to
-        // skip.
+        // Once the first topics exist, and nothing remains to be created, `start.at` is removed, because topics that
+        // appear later have no history to skip. With `started`, topics are mirrored only when `kafka-cluster-mirrors
+        // --start` names them, so the setting stays until there is one.
         let has_started = view.definition.started.is_none() || !view.topics.is_empty();
         if view.definition.settings.contains_key(START_AT)
             && is_following(view.definition.state)
@@ -298,6 +304,8 @@ impl Coordinator {
         report.filters.retain(|name, _| name.ends_with(".include") || name.ends_with(".exclude"));
         report.started.clone_from(&view.definition.started);
 
+        // `missed` is what a pause or a stop leaves uncopied, and is always reported. `problems` hold up a promotion,
+        // and no longer matter once the mirror has stopped.
         let Findings { problems, notes, missed, uncopied_topics, .. } = self.findings.borrow().clone();
         report.uncopied_topics = uncopied_topics;
         report.problems = missed;
@@ -307,6 +315,8 @@ impl Coordinator {
         if view.definition.state != State::Stopped {
             report.problems.extend(problems.into_iter().map(sentence));
         }
+
+        // An error of the source is a problem only after it has lasted for a while.
         if is_following(view.definition.state) && mirror.local.ms_since(self.synced_at.get()) > STALE_MS {
             report.problems.extend(
                 report.source_error.iter().map(|error| format!("the source cannot be read: {error}")),

@@ -92,6 +92,8 @@ async fn route(mirror: &Mirror, is_refresh: bool) -> Vec<Rc<Partition>> {
                 partition.set_route(route);
                 return true;
             }
+
+            // A higher leader epoch at the source ends the attempt, so that the next one compares the logs again.
             (Ok(route), Some(known)) if route.leader_epoch > known.leader_epoch => {
                 mirror.partitions.restart(partition)
             }

@@ -97,6 +97,9 @@ pub(super) async fn compare(
         is_future_topic: &is_future_topic,
         groups: groups.unwrap_or(&no_groups),
     };
+
+    // The topics that this sync is about to create count as mirrored already, so that their ACLs exist before their
+    // records.
     for name in super::topics::new_topics(mirror, view, source) {
         input.topics.insert(name, Owner::Source);
     }

@@ -47,6 +47,8 @@ pub(super) async fn sync(
         listed.config_resources.into_iter().map(|resource| resource.resource_name),
     );
 
+    // Configs that only this cluster has are noted only if the listing has succeeded, because all groups seem missing
+    // otherwise.
     let only_here = view
         .image
         .configs_of(kind)

@@ -100,6 +100,9 @@ pub(super) async fn read_all(
     let mut all = Vec::new();
     for groups in groups.chunks(GROUPS_PER_REQUEST) {
         let batched = read_batch(&channel, groups.iter().filter(|group| !group.is_share), is_stable).await;
+
+        // Share groups have an API of their own. A broker whose OffsetFetch takes only one group is asked for each in
+        // turn.
         let complete = async |group: &Group| {
             let offsets = match &batched {
                 _ if group.is_share => read(&channel, group).await,

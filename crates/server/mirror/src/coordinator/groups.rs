@@ -101,6 +101,9 @@ impl Coordinator {
                     self.groups.copied_at.set(Some(began));
                 }
                 self.groups.error.replace(result.err());
+
+                // The groups that only this cluster has are looked for only after a complete read, because a group
+                // that could not be read would seem to be missing at the source.
                 if pass == Pass::Repair && groups.iter().all(Result::is_ok) {
                     self.note_uncopied_groups(&groups, &reports).await;
                 }
@@ -218,6 +221,9 @@ impl Coordinator {
     async fn copy_group(&self, view: &View, group: &Group, reports: &Reports, pass: Pass) -> Result<()> {
         // `written` are the offsets here that are known to be copies. Each offset comes with its metadata string.
         let written = self.groups.written.borrow().get(&group.id).cloned().unwrap_or_default();
+
+        // `wanted` are the offsets that the group should have here. A pass for changes leaves out those that are
+        // already written.
         let mut wanted = group.offsets.clone();
         for (key, (offset, _)) in &mut wanted {
             *offset = (*offset).max(reports[key].offsets.start).min(reports[key].offsets.end);
@@ -244,6 +250,7 @@ impl Coordinator {
             _ => true,
         });
 
+        // `changed` are the wanted offsets that need a commit. All of `wanted` count as written afterwards.
         let mut changed = wanted.clone();
         changed.retain(|key, value| {
             let is_stored = current.get(key).is_some_and(|(offset, _)| *offset == value.0);
@@ -301,6 +308,9 @@ impl Coordinator {
                             let note = "has offsets here that the source does not have, and keeps them";
                             self.groups.notes.borrow_mut().insert(group.id.clone(), note);
                         }
+
+                        // An offset at the copy's log start proves no progress here, because a copied offset is raised
+                        // to that start.
                         Some(((source, _), report)) if *offset > report.offsets.start.max(*source) => {
                             reasons.push(format!(
                                 "group {} is at offset {offset} of {}-{} here, and at {source} at the source; \
@@ -405,6 +415,7 @@ impl Coordinator {
                 .map(|entry| format!("groups.include: {entry} matches no group of the source")),
         );
 
+        // An error that may pass is reported only once the offsets are stale.
         let is_stale = local.ms_since(copied_at.unwrap_or(self.started_at))
             > STALE_MS + self.mirror.settings.groups_interval_ms;
         if let Some(error) = &*self.groups.error.borrow()

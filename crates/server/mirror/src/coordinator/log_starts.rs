@@ -62,6 +62,8 @@ impl Coordinator {
             if groups.is_none() {
                 groups = Some(self.source_groups(view, false).await);
             }
+
+            // The missing records are no problem if the application's group at the source has already read past them.
             if !has_application_read(groups.iter().flatten().flatten(), key, own_start) {
                 findings.is_unsettled = true;
                 findings.transient_problems.push(problem("let its application read them there"));

@@ -50,6 +50,8 @@ pub(crate) async fn unread_by_own_groups(
         read_groups(channels, |id| behind.contains_key(id) && mirror.settings.groups.selects(&[id])).await?;
     for (id, group) in &behind {
         for key in group.offsets.keys() {
+            // An offset here counts as a copy if the source's group has any offset for the partition, because the copy
+            // may lag.
             let is_copy = copied.get(id).is_some_and(|original| original.offsets.contains_key(key));
             if group.is_active || !is_copy {
                 readers.insert(key.clone(), id.clone());
@@ -190,6 +192,9 @@ impl Coordinator {
             if !is_rejoining && !original.offsets.contains_key(&key) {
                 continue;
             }
+
+            // A partition without an offset at the source is set to the start of the copy. A share group stays there,
+            // and any other group loses the offset below.
             let (offset, metadata) = original.offsets.get(&key).cloned().unwrap_or_default();
             rewound.insert(key, (offset.max(report.offsets.start).min(report.offsets.end), metadata));
         }

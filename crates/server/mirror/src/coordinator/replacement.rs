@@ -43,12 +43,16 @@ pub(super) async fn advance<'a>(
 ) -> Result<Vec<&'a str>> {
     let release = || changes_of(&[TopicCommand::Release { mirror: mirror.name.clone() }]);
     let mut changes = Vec::new();
+
+    // A reserved topic is stored as a topic of the mirror `reservation`, which does not exist, and so is read-only. It
+    // becomes writable again if its name is no longer wanted.
     for (name, _) in view.image.mirror_topics(&reservation(&mirror.name)) {
         if !wanted.contains(&name) {
             changes.push((name.to_owned(), release()));
         }
     }
 
+    // `cluster` is a client that reads this cluster as a mirror reads its source.
     let cluster = mirror.local.as_source()?;
     let mut replaceable = Vec::new();
     for &name in wanted {

@@ -91,6 +91,7 @@ pub(super) async fn sync(
         }
     }
 
+    // The loop above has taken the existing topics out of `wanted`, which now has only the new ones.
     create(mirror, view, source, wanted, findings).await
 }
 
@@ -211,8 +212,8 @@ async fn create(
         _ => EARLIEST,
     };
 
-    // A compacted topic or a service's log is wrong without its history, so it is copied from its start whatever
-    // `start.at` says.
+    // A compacted topic or a service's log, whose name begins with an underscore, is wrong without its history, so it
+    // is copied from its start whatever `start.at` says.
     let is_state = |name: &str| {
         name.starts_with('_')
             || new[name].get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
@@ -226,6 +227,8 @@ async fn create(
 
         // `ExceedEpoch` makes the copy's leader epochs start above all of the source's.
         let epoch = routes.iter().map(|route| route.leader_epoch).fold(0, i32::max);
+
+        // If the copy replaces a reserved local topic, the command expects the version in which that was found unused.
         let mut commands =
             Vec::from_iter(reserved_version(mirror, view, name).map(TopicCommand::ExpectVersion));
         commands.push(TopicCommand::Create { mirror: mirror.name.clone(), id });

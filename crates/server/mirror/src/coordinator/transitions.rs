@@ -122,6 +122,9 @@ impl Coordinator {
             // A planned stop is a promotion, and any other stop is a failover.
             let is_planned =
                 |topic: &&MirrorTopic| topic.stored.stop.as_ref().is_some_and(|stop| stop.is_planned);
+
+            // A failed partition gets no group offsets, because the source's may refer to other records than its copy
+            // has.
             let mut intact = reports.clone();
             intact.retain(|_, report| report.stored.failure.is_none());
 
@@ -132,7 +135,7 @@ impl Coordinator {
             };
 
             // A promotion waits until the last copy of the group offsets succeeds. A failover gives it only a moment,
-            // because the source may be gone.
+            // because the source may be gone, and does not try at all if the last regular copy has failed.
             if topics.iter().any(is_planned) {
                 if let Err(error) = copy(true).await {
                     waiting.push(format!("the last copy of the group offsets: {error}"));
@@ -175,6 +178,8 @@ impl Coordinator {
             let since = was_idle_since.filter(|_| last.as_ref() == Some(&activity)).unwrap_or(local.now());
             idle_since = Some(since);
 
+            // `recent_changes` serve only the report of what the promotion waits for. Two activities are compared only
+            // if they are of the same versions of the topics' states.
             match last.as_ref().filter(|last| last.versions == activity.versions) {
                 Some(last) => {
                     recent_changes.extend(activity.changes_since(last).into_iter().map(|text| (text, since)))
@@ -230,6 +235,9 @@ impl Coordinator {
             .iter()
             .flat_map(|topic| topic.keys().map(|key| (source.route(&key, topic.source_id()), key)))
             .collect();
+
+        // `listed` are the source's high watermarks, and `stable` its last stable offsets, which are lower while a
+        // transaction is open.
         let listed = self.mirror.source.offsets(routes.iter().flat_map(|(route, _)| route), LATEST).await;
         let stable = self.mirror.source.offsets(routes.iter().flat_map(|(route, _)| route), STABLE).await;
         let mut ends = BTreeMap::new();

@@ -54,6 +54,8 @@ pub(super) async fn align(mirror: &Mirror, channel: &Channel, partitions: &[Rc<P
     // Each log first gets the truncation or the restart that its stored state asks for.
     let prepare = async |partition: &Rc<Partition>| {
         metadata.topic(&partition.key.0, partition.source_id)?;
+
+        // `Begin` restarts a log that ends below `begin`, and leaves any other as it is.
         let begin = partition.stored.restart_offset();
         if partition.topic.state == State::Truncating && partition.log_end() >= begin {
             // Without a stored offset to truncate to, `i64::MAX` stands for the log end.
@@ -79,6 +81,8 @@ pub(super) async fn align(mirror: &Mirror, channel: &Channel, partitions: &[Rc<P
 
     let epochs =
         source.epoch_ends(compared.iter().map(|(partition, last)| (partition.routed(), last.epoch))).await;
+
+    // A tiered copy has no header to give the batch's size, and asks for 1 byte.
     let wanted = compared.iter().map(|(partition, last)| Wanted {
         route: partition.routed(),
         offset: last.end - 1,
@@ -149,6 +153,8 @@ fn last_batch(partition: &Partition, now_ms: i64) -> Result<Option<LastBatch>> {
     };
     let last = read().map_err(|error| Error::Unreadable(error.to_string()))?;
 
+    // A copy is complete up to the time of its last record, or of its creation. A timestamp in the future proves
+    // nothing.
     let written_ms = last.as_ref().map(|last| last.view().max_timestamp()).filter(|time| *time <= now_ms);
     // A reversed topic has records from before it became a copy.
     let since_ms = if partition.topic.truncation.is_some() { 0 } else { partition.topic.since_ms };
@@ -179,6 +185,7 @@ fn compare(
         return Err(Error::EpochBehind(source_epoch));
     }
 
+    // `common_end` is the offset up to which the two logs can agree, judged by their leader epochs.
     let own_end = |epoch| {
         partition
             .handle
@@ -209,6 +216,9 @@ fn compare(
     Ok(match Batch::parse_header(&batches::records(data)?) {
         // The response had no room for the batch's header, or had no records yet.
         Err(_) => Alignment::Unknown,
+
+        // A batch that begins at or after the copy's end means that the source has compacted the last one away, which
+        // contradicts nothing.
         Ok(theirs) if theirs.base_offset().0 >= end || is_same(&theirs) => Alignment::Aligned,
         Ok(_) if common_end < end => Alignment::DivergesAt(common_end),
         Ok(_) => Alignment::Differs,

@@ -114,6 +114,8 @@ impl Fetcher<'_> {
                 truncated.push(self.finish_truncation(partition));
                 wait_ms = wait_ms.min(ALIGN_BACKOFF_MS);
             } else if self.is_ahead_of_followers(partition) {
+                // The partition pauses until its followers catch up, because they would otherwise drop out of the ISR.
+                // The wait until the next look grows with the time since its last append.
                 wait_ms = wait_ms.min(mirror.local.ms_since(partition.progress.appended_at.get()).max(1));
             } else {
                 // The lag is unknown until the first response, so that response must come soon.
@@ -160,6 +162,8 @@ impl Fetcher<'_> {
         });
         let sent = local.now();
         let rate = self.rate();
+
+        // With a throttle, one response has at most a second's worth of bytes.
         let max_bytes = rate.unwrap_or(i64::MAX).min(settings.response_max_bytes.into()) as i32;
         let response = self.session.fetch(&self.channel, wanted.collect(), wait_ms, max_bytes).await?;
 
@@ -190,6 +194,9 @@ impl Fetcher<'_> {
                 self.mirror.partitions.retry(local, partition, error);
                 continue;
             }
+
+            // The alignment is renewed as of the time at which the request was sent, so that a slow response counts as
+            // a pause.
             partition.mark_aligned(sent);
             match data {
                 Some(data) if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE => outside.push(partition),

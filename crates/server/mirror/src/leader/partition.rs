@@ -107,6 +107,9 @@ impl Partitions {
                     Arc::ptr_eq(&earlier.handle.shared, &handle.shared)
                         && earlier.topic.since_ms == topic.since_ms
                 });
+
+                // The attempt goes on if nothing that it depends on has changed. Otherwise a new one takes over only
+                // its `progress`, and the old one stays in `before`, to be marked as replaced below.
                 if earlier.is_some_and(|earlier| {
                     earlier.epoch == partition.leader_epoch && earlier.stored == stored
                 }) {
@@ -191,6 +194,8 @@ impl Partitions {
             }
         }
 
+        // Each topic gets one change. `ExpectLeader` makes the controller refuse it if one of these partitions has
+        // another leader epoch by now.
         let ended = grouped(ended);
         let topics = ended.iter().map(|(name, partitions)| {
             let expectations = partitions.iter().map(|(partition, _)| TopicCommand::ExpectLeader {

@@ -73,7 +73,8 @@ pub(super) fn plan(input: &Input<'_>) -> Plan {
             if copy != *acl && is_implied(&copy, &wanted) {
                 continue;
             }
-            // After a reversal, the narrowed copies of this cluster's own ACLs would come back and outlive them.
+            // After a reversal, the narrowed copies of this cluster's own ACLs would come back and outlive them. So a
+            // copy that an ACL of this cluster already implies is kept if it exists, but is not added.
             if input.copies.contains_key(&copy) || !is_implied(&copy, &input.own) {
                 wanted.insert(copy);
             }
