@@ -169,6 +169,8 @@ impl Metadata {
             let template = FetcherTemplate {
                 broker: broker.clone(),
                 dirs: dirs.clone(),
+
+                // The fetchers get a pool with the same settings, and connections of their own.
                 peers: peers.sibling(),
                 listener: listener.clone(),
             };
@@ -248,6 +250,7 @@ impl Metadata {
         for effect in effects {
             match effect {
                 NodeEffect::Publish { image, delta } => {
+                    // The node halts if the cluster has finalized a feature level that this version cannot serve.
                     for (name, level) in image.finalized_features() {
                         metadata::features::check_level(&name, level).map_err(|error| error.to_string())?;
                     }
@@ -270,6 +273,8 @@ impl Metadata {
 
         self.send_raft_requests(now);
         self.probe_brokers(now);
+
+        // Responses are handled a second time, for those that have arrived during this run.
         self.handle_responses(now)?;
         if let Some(member) = &mut self.member {
             member.fetchers.run(now);
@@ -401,6 +406,7 @@ impl Metadata {
         if self.space.is_due(now) {
             self.dirs.check_space(&self.broker);
             if let Some(member) = &self.member {
+                // `reclaim_space` applies retention at once in the directories that are full.
                 member.replica_manager.reclaim_space();
             }
         }
@@ -417,7 +423,8 @@ impl Metadata {
             member.replica_manager.expire_producers();
         }
 
-        // Checkpoints may be written only after the first metadata update.
+        // Checkpoints may be written only after the first metadata update. Earlier ones would drop the log start
+        // offsets of the logs that are not hosted yet.
         if is_checkpoint && member.replica_manager.may_write_checkpoints() {
             self.checkpoint_writer.start(&self.dirs, &self.broker);
         }
@@ -436,6 +443,8 @@ impl Metadata {
             member.replica_manager.rewrite_stale_checkpoints(&|broker| self.dirs.write_checkpoints(broker));
         }
 
+        // The broker stays fenced until the metadata marks its incomplete replicas, because the controller could
+        // otherwise elect one. `tick` fails if no controller is found within the registration timeout.
         member.lifecycle.stay_fenced(member.replica_manager.has_unreported_losses());
         member.lifecycle.tick(now)?;
         if let Some(body) = member.lifecycle.next_request(now) {
@@ -556,6 +565,7 @@ impl Metadata {
 
             match forwarded.message() {
                 Ok(request) => {
+                    // Each purpose has its own connection, so that a heartbeat never waits behind a slow request.
                     let purpose = match request.api_key() {
                         ApiKey::BROKER_REGISTRATION | ApiKey::BROKER_HEARTBEAT => Purpose::Membership,
                         _ => Purpose::Requests,
@@ -652,6 +662,8 @@ impl Metadata {
                 Event::Membership(response) => {
                     let member =
                         self.member.as_mut().expect("only a broker sends registrations and heartbeats");
+
+                    // `producer_ids` keeps the broker epoch, which changes when a registration is accepted.
                     let before = self.broker.producer_ids().epoch();
                     member.lifecycle.on_response(response, now)?;
                     let epoch = self.broker.producer_ids().epoch();

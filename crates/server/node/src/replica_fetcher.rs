@@ -378,6 +378,8 @@ impl ReplicaFetcher {
                 continue;
             };
 
+            // Partitions whose delay has ended return to the session. While the replication throttle is used up, the
+            // throttled partitions are delayed instead.
             leader.end_delays(&self.pending_on_shard, now);
             let rate = self.config.follower_replication_throttled_rate;
             let throttled_until = self.throttle.lock().next_check(rate, now);
@@ -402,6 +404,8 @@ impl ReplicaFetcher {
             leader.is_fetch_in_flight = true;
             leader.next_at = now.mono;
             let (events, id) = (self.events.clone(), *id);
+
+            // The store is used only for a leader in another rack, and only while the store works.
             let relay = relay
                 .filter(|relay| relay.is_used_between(&self.broker.image(), self.broker.node(), id))
                 .cloned();
@@ -458,6 +462,7 @@ impl ReplicaFetcher {
                 leader.next_at = if is_session_unknown { now.mono } else { now.mono.plus_ms(20) };
             }
             Completion::DownloadFailed => {
+                // The leader counts the dropped response as delivered, so the session begins again with a full fetch.
                 leader.is_fetch_in_flight = false;
                 leader.session.reset();
             }
@@ -595,6 +600,8 @@ impl ReplicaFetcher {
                         }
                         leader.moving_bytes = bytes;
                     }
+
+                    // The append moves the fetch offset, so the next Fetch must list the partition.
                     leader.session.mark_if_known(replica);
                 }
 

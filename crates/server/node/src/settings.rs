@@ -116,6 +116,7 @@ fn check_no_disk_is_missing(dirs: &[LogDir], config: &NodeConfig, now: Now) -> R
         return Ok(());
     }
 
+    // The node starts only if each missing replica is in sync on another broker, from which it can be copied.
     let replicated = stored.in_sync_elsewhere(now).map_err(|error| error.to_string())?;
     let Some(example) = missing.difference(&replicated).next() else {
         tracing::warn!(

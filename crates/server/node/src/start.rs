@@ -66,6 +66,8 @@ pub fn start(config: &NodeConfig, listeners: Vec<Listener>, host: &mut impl Host
     let open = || {
         MetadataReplica::open(disk.clone(), replica_settings, now, Box::new(RandomAdapter(random.clone())))
     };
+
+    // The logs are opened with the default config, because their topics' configs are known only with the metadata.
     let (replica, found) =
         host.both(open, || dirs.open_logs(host.workers(), recovering, &Arc::default(), now));
     let replica = replica.map_err(|error| error.to_string())?;

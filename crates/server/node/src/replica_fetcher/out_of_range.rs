@@ -95,13 +95,16 @@ impl ReplicaFetcher {
         now: Now,
     ) {
         let leader = self.leaders.get(&id).expect("the response is from a known leader");
+
+        // The answer is stale unless a Fetch has listed the partition with its current leader epoch and log.
         let Some(partition) = leader.partitions.get(&replica).filter(|partition| partition.is_listed) else {
             return;
         };
         let log_end = partition.handle.shared.reader().ends().log_end;
 
         // Once registered, a broker knows every leader epoch that its logs can hold, so a higher epoch in the log is
-        // corruption.
+        // corruption, and is truncated. Before that, the metadata may just be behind, so the partition is tried again
+        // later.
         let is_registered = self
             .broker
             .image()
