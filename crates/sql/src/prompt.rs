@@ -342,6 +342,8 @@ impl Prompt {
             Statement::Set { name, value } => {
                 let warning = crate::settings::property_validation::session(name, value)?;
                 self.properties.insert(name.clone(), value.clone());
+
+                // The server repeats this warning in each response, so it is marked as shown.
                 self.shown_warnings.extend(warning.clone());
                 self.say(&warning.unwrap_or_else(|| format!("'{name}' is '{value}' from now on.")));
             }

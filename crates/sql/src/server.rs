@@ -218,6 +218,8 @@ impl Server {
             tracing::warn!("{warning}");
         }
 
+        // The TLS and SASL settings are taken out of the properties before these are copied, so that they are never
+        // shown.
         let mut properties = Properties::default();
         let security = options.take_security()?;
         properties.overlay(options.properties.clone());
@@ -287,6 +289,8 @@ impl Server {
 
         let server = Self(Arc::new(inner));
         server.start_background_tasks();
+
+        // This deletes the state and the topics of push queries that ended with an earlier run of this server.
         server.clear_abandoned_queries();
         if let Err(error) = server.create_processing_log().await {
             tracing::warn!(%error, "cannot create the processing log");

@@ -291,6 +291,10 @@ impl Catalog {
             None => {
                 let mut key = with.encoding(true, || default_format(properties, true).map(Encoding::new))?;
                 let value = with.encoding(false, || default_format(properties, false).map(Encoding::new))?;
+
+                // If the statement declares no key columns or no value columns, `completed` takes them from the
+                // registered schema. `wrapped_by_default` applies `ksql.persistence.wrap.single.values` to a JSON
+                // value with one column.
                 let schema = schema_inference::completed(schema, *kind, (&mut key, &value), &topic, self)?;
                 let value = wrapped_by_default(value, &schema.values(), properties);
                 (schema, key, value)
@@ -325,6 +329,8 @@ impl Catalog {
             check_timestamp(timestamp, &schema)?;
         }
 
+        // `known` is the topic's partition count, as far as a statement has recorded it. It applies without
+        // PARTITIONS.
         let known = self.partitions.get(&topic).copied();
         Ok(self.with_length_prefix(Source {
             id: self.id_of(name),

@@ -125,11 +125,15 @@ impl Engine {
     /// TERMINATE, PAUSE and RESUME without an id apply to all queries. A statement that the engine does not execute
     /// itself, such as SELECT or SHOW, is handed back as `Effect::Ask`.
     pub(crate) fn execute(&mut self, statement: &Statement, sql: &str, now: i64) -> Result<Effect> {
+        // This refuses to delete a topic that other sources use, and any setting of INSERT INTO other than QUERY_ID.
         self.check_statement(statement)?;
         match statement {
             Statement::Create(create) => {
                 let is_new = !self.catalog.sources.contains_key(&create.name);
                 let effect = self.create(create, sql)?;
+
+                // A source belongs to the user who first created it: CREATE OR REPLACE and IF NOT EXISTS keep its
+                // owner.
                 if let Some(owner) = self.owner.as_ref().filter(|_| is_new) {
                     self.source_owners.insert(create.name.clone(), owner.clone());
                 }
@@ -379,6 +383,8 @@ impl Engine {
         // Without a query, the statement only declares a source over a topic.
         let Some(query) = query else {
             let source = self.catalog.declared(create, &self.properties, sql)?;
+
+            // `check_settings` refuses WITH settings that are out of range or would have no effect.
             self.check_settings(create, &source)?;
             check_replaceable(known.as_deref(), &source)?;
             self.catalog.insert(source);
@@ -397,8 +403,10 @@ impl Engine {
         self.check_settings(create, &source)?;
         check_replaceable(known.as_deref(), &source)?;
 
-        // The new plan must be able to read what the old plan has stored. A statement that is replayed from an older
-        // format of the command topic is exempt from the checks that are newer than that format.
+        // The new plan must be able to read what the old plan has stored. `state` describes what the stores hold.
+        // `fits_rows_of` compares the rules by which stored rows were computed, such as conditions and functions. A
+        // statement that is replayed from an older format of the command topic is exempt from the checks that are
+        // newer than that format: the first check came with format 2, and the second with format 7.
         if !self.catalog.is_legacy()
             && old.as_ref().is_some_and(|id| self.queries[id].planned.state != planned.state)
         {
@@ -509,6 +517,9 @@ impl Engine {
         }
         self.catalog.sources.remove(name);
         self.source_owners.remove(name);
+
+        // The recorded partition count is forgotten, so that a later source on a topic of this name does not inherit
+        // it.
         self.catalog.partitions.remove(&source.topic);
         Ok(Effect::Dropped { source, delete_topic })
     }

@@ -177,6 +177,9 @@ fn encoded(source: &Source, now: i64, value: impl Fn(&str) -> Value) -> Result<R
     let written = |bytes: std::result::Result<Bytes, streams::BoxError>| {
         bytes.map_err(|error| Error::statement(format!("Failed to insert values into '{name}'. {error}")))
     };
+
+    // The key's serde needs no window size (`None`). `is_null` says that the format writes these values as a null key
+    // or value, as DELIMITED does for a single null column.
     let (keys, rows) = (key_serde(source, None)?, row_serde(source)?);
     if !keys.is_null(&key) {
         record.key = Some(written(keys.serialize(&source.topic, &key))?);

@@ -256,6 +256,8 @@ impl<'a> Context<'a> {
         }
 
         let work = |pipeline| {
+            // By default a panic aborts the process. On this thread it unwinds instead, and `join` passes it to the
+            // caller.
             service_runtime::panics::unwind_on_this_thread();
             work(pipeline, memory).inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))
         };

@@ -54,6 +54,9 @@ pub(crate) fn completed(
                     "The columns of a {kind} are either declared or found with {part}_SCHEMA_ID, not both."
                 )));
             }
+
+            // `skips_schema_checks` holds while a statement of format 1 or 2 of the command topic is replayed. Such a
+            // statement keeps the columns that it got then, even duplicate or unreadable ones.
             if is_key && !catalog.skips_schema_checks() {
                 is_whole_message = check_declared_key(encoding, &declared.keys(), topic, schemas)?;
             }
@@ -72,6 +75,8 @@ pub(crate) fn completed(
             is_whole_message = true;
         }
         let found = found.into_iter().map(|Field { name, kind }| Column { name, kind, role: role.clone() });
+
+        // Key columns come first in a schema.
         let place = if is_key { 0 } else { columns.len() };
         columns.splice(place..place, found);
     }

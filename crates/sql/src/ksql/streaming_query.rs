@@ -277,8 +277,8 @@ impl Planner<'_> {
         self.guard.computes_table.store(output.is_table(), Ordering::Relaxed);
 
         // The output order says across which partitions the results are written in timestamp order: all of the
-        // application, those of a thread, or those of a task. `is_partitioned` means that PARTITION BY has changed the
-        // key.
+        // application, those of a thread, or those of a task. The windows and joins of other queries rely on that
+        // order. `is_partitioned` means that PARTITION BY has changed the key.
         let writes_stream = !output.is_table() && !matches!(target, Target::Client(_));
         let output_order = if self.merges_partitions || writes_stream && output.is_partitioned {
             streams::OutputOrder::Application
@@ -351,6 +351,8 @@ impl Planner<'_> {
             return Err(Error::statement(format!("{clause} is only supported in a SELECT without EMIT.")));
         }
 
+        // While the inputs are planned, `joins_above` tells their subqueries that a join reads them, and so needs
+        // their records partitioned by the whole key.
         self.joins_above += query.joins.len();
         let mut relation = self.joined(query, &[named, &query.named].concat())?;
         self.joins_above -= query.joins.len();
@@ -439,6 +441,7 @@ impl Planner<'_> {
         window_size: Option<i64>,
         filter: Option<&Expression>,
     ) -> Result<Relation> {
+        // Every source and subquery takes a number from `stores`, even a stream, which has no store.
         if self.stores >= RELATIONS_MAX {
             return Err(Error::statement(format!(
                 "A query can read at most {RELATIONS_MAX} sources and subqueries."
@@ -468,7 +471,8 @@ impl Planner<'_> {
             },
         };
 
-        // A subquery's rows do not go to a client (`false`).
+        // A subquery's rows do not go to a client (`false`). `greatest_number` finds the limit that the outer WHERE
+        // puts on the subquery's ROW_NUMBER, as in `WHERE n <= 3`.
         let alias = from.alias.as_deref().unwrap_or(name);
         let (relation, projection) =
             self.select(query, named, false, ranking::greatest_number(query, alias, filter))?;

@@ -110,6 +110,9 @@ pub(crate) fn define(create: &CreateFunction, catalog: &Catalog, sql: &str) -> R
     }
 
     let (result, body) = (catalog.resolve(&create.result)?, scope.resolve(&create.body, "RETURN", catalog)?);
+
+    // The cost counts the body's operations, with those of the functions that it calls. A function is volatile if its
+    // result can change between two calls with the same arguments.
     let (cost, is_volatile) = (cost(&body), body.volatile_call().is_some());
     if cost > COST_MAX {
         return Err(Error::statement(format!(

@@ -155,6 +155,8 @@ pub(super) fn parse_uncataloged(sql: &str, parameters: Vec<Expression>) -> Resul
         ["set", "role", _]
         | ["set", "session" | "local", "role", _]
         | ["set", .., "session", "authorization", _] => Command::Set("role".to_owned(), Some(last_name())),
+
+        // A name with a dot is a property of queries, rather than one of PostgreSQL's parameters.
         ["set", ..] if let Some(statement) = property_setting(&all[1..]) => {
             Command::Session(Box::new(statement))
         }

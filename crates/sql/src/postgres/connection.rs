@@ -167,6 +167,7 @@ impl Connection {
             };
             for (name, value) in given {
                 if settings::is_role(&name) {
+                    // The role is checked against the logged-in user, whom `refresh_session` loads into the session.
                     self.refresh_session().await?;
                     self.set_role(Some(&value))?;
                 } else {

@@ -89,6 +89,8 @@ impl Connection {
                 if savepoints.len() == SAVEPOINTS_MAX {
                     savepoints.remove(0);
                 }
+
+                // A failed transaction gets no new savepoint, because a rollback to it would clear the failure.
                 if !self.transaction.has_failed {
                     savepoints.push((name.to_owned(), definitions.len()));
                 }

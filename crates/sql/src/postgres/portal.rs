@@ -342,15 +342,20 @@ impl Connection {
             }
         };
 
+        // 54011 is PostgreSQL's SQLSTATE for too many columns.
         if results.schema.0.len() > COLUMNS_MAX {
             return Err(Failure::new(
                 "54011",
                 format!("target lists can have at most {COLUMNS_MAX} entries"),
             ));
         }
+
+        // The client decodes the rows with the types that Describe has sent, so they must not have changed since.
         if portal.described.as_ref().is_some_and(|described| *described != Shape::of(&results).type_ids) {
             return Err(Failure::new(NOT_SUPPORTED, "cached plan must not change result type"));
         }
+
+        // The caller's permissions at the start are kept, so that sending stops if they are revoked.
         portal.running = Some(Running { results, caller: self.session.caller.clone() });
         Ok(())
     }
@@ -374,12 +379,16 @@ impl Connection {
     /// Runs a portal, and sends at most `max_rows` rows. A portal that reaches this limit is suspended: the client
     /// gets PortalSuspended instead of a command tag, and the next Execute continues with the following row.
     pub(super) async fn execute(&mut self, portal: &mut Portal, max_rows: Option<usize>) -> Result<()> {
+        // The permissions may have been revoked while the portal was suspended, so `send` checks them first if it
+        // resumes.
         let is_resumed = portal.running.is_some();
         self.start(portal).await?;
 
         let limit = max_rows.unwrap_or(usize::MAX);
         let rows = Output::Rows(&portal.formats);
         let tag = match (&mut portal.command, &mut portal.running) {
+            // DECLARE moves the started query to a portal with the cursor's name. A cursor WITH HOLD (`is_held`)
+            // outlives its transaction.
             (Command::Standard(_, Destination::Cursor { name, is_held }), running) => {
                 self.declare(
                     name,
@@ -476,6 +485,8 @@ impl Connection {
                 if [ISOLATION, DEFAULT_ISOLATION].contains(&&**name) && self.dialect == Dialect::Standard =>
             {
                 self.settings.set_isolation(name, level.as_deref().unwrap_or_default());
+
+                // Outside a transaction, the level for the next one returns to the session's default at once.
                 if !self.is_in_transaction {
                     self.settings.reset_isolation();
                 }

@@ -189,6 +189,8 @@ impl Connection {
             self.warn(results.warning())?;
         }
 
+        // `start_copy` returns the binary header, if any. It stays in `data`, because clients expect it in the same
+        // message as the first row, or as the trailer if there is no row.
         let mut data =
             if let Output::Copy(format) = output { self.start_copy(results, format)? } else { Vec::new() };
         let mut count = 0;
@@ -231,6 +233,8 @@ impl Connection {
             }
             self.outgoing.push(Backend::CopyDone(CopyDone::new()))?;
         }
+
+        // `warning` returns only what the client has not been told yet, such as records that were skipped meanwhile.
         if count < limit {
             self.warn(results.warning())?;
         }

@@ -133,6 +133,7 @@ pub(super) async fn log_in(
         stream.write_all(if uses_tls { b"S" } else { b"N" }).await.ok()?;
     }
 
+    // With TLS, this performs the handshake, for the ALPN protocol `postgresql`.
     let (transport, identity) = access.accept(stream, uses_tls.then_some(b"postgresql"), budget).await?;
     let (reader, writer) = transport.split();
     let mut context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
@@ -216,6 +217,7 @@ impl Client {
             self.identity.caller().await?;
         }
 
+        // Only a client that has logged in may send large messages.
         self.incoming.limit = MESSAGE_MAX;
         self.outgoing.push(Backend::Authentication(Authentication::Ok)).map(|()| true)
     }

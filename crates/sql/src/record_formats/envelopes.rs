@@ -77,6 +77,8 @@ impl Enveloped {
         let field = |name: &str, kind| Field { name: name.to_owned(), kind };
         let mut kind = if is_wrapped { SqlType::Struct(columns.into()) } else { columns[0].kind.clone() };
         let mut fields = Vec::new();
+
+        // `after` is the row, and `op` tells a deletion from the other changes.
         if envelopes.is_change_event {
             fields = vec![field("after", kind), field("op", SqlType::String)];
             kind = SqlType::Struct(fields.clone().into());

@@ -123,6 +123,9 @@ impl Guess {
 
                     let name = column_name(&name, ambiguous_names);
                     let place = fields.iter().position(|(known, _)| *known == name).unwrap_or(fields.len());
+
+                    // One field more than `FIELDS_MAX` is kept, which shows later that the object has too many and
+                    // must be a MAP.
                     if place == fields.len() && place <= FIELDS_MAX {
                         fields.push((name, Self::Unknown));
                     }

@@ -341,8 +341,9 @@ impl Registered {
             return Ok(resolved.clone());
         }
 
-        // The reader schema is the one that the source was declared with. `other_message` is the name of the record's
-        // Protobuf message, if that is not the source's.
+        // The reader schema is the one that the source was declared with. In it, `declared` is the Protobuf message
+        // that the source names, and the final `reader` is the message with the record's name. `other_message` is that
+        // name, if it is not the source's.
         let reader = self.encoding.schema_id.or(self.encoding.reader_id).map(|id| self.schemas.0.schema(id));
         let reader = reader.transpose().map_err(|error| error.message)?.map(Prepared::new);
         let name = message.as_ref().map(|message| message.full_name());

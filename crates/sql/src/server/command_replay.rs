@@ -179,6 +179,8 @@ impl State {
                     engine.properties.overlay([(name.clone(), value.clone())])
                 }
                 Effect::Started(id) => {
+                    // A new entry stores its plan here. For a replayed entry, the plan that this server has just made
+                    // must be able to continue with the state of the stored one.
                     let plan = StoredPlan::new(&engine.queries[id].planned, queries_before);
                     entry.plan.get_or_insert_with(|| plan.clone()).check_continued_by(&plan)?;
                     engine
@@ -227,6 +229,7 @@ impl State {
     /// Applies an entry of the command topic, or records it as skipped if it fails. `id` is the key of the entry's
     /// record, under which its outcome is kept for the writer.
     pub(crate) fn apply(&mut self, offset: i64, id: &str, mut entry: Entry) {
+        // A source that the entry creates gets this offset as its id.
         self.engine.catalog.offset = offset;
         let outcome = match self.attempt(&mut entry) {
             Ok((engine, effects)) => {

@@ -21,6 +21,9 @@ impl Server {
     /// An address that cannot be bound, or an unavailable cluster.
     pub async fn listen(&self, listener: TcpListener, access: Access) -> Result<()> {
         let failed = |error: &dyn std::fmt::Display| Error::server(error.to_string());
+
+        // The owners of queries can be checked only with the listener's access rules. `reconcile` starts the queries
+        // that have waited for that at once, instead of in the next round.
         self.0.owners.set_access(&access);
         self.0.queries.reconcile();
 
@@ -84,6 +87,8 @@ impl Server {
             }
         });
 
+        // `watch` probes the other servers for as long as this one runs. The announcement in the command topic tells
+        // them this server's URL, so it is written only once the listener is served.
         let (tables, state) = (self.0.tables.clone(), self.0.state.clone());
         self.spawn(async move { tables.peers.watch(&state).await });
         self.0.statements.announce(announcement).await

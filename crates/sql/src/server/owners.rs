@@ -86,6 +86,7 @@ impl Owners {
 
     /// Returns a verdict for each id of some work, from its owner and the permissions that it needs.
     pub(crate) async fn verdicts<K: Ord>(&self, owned: Vec<(K, &Owner, Needs<'_>)>) -> BTreeMap<K, Verdict> {
+        // The work of an owner who had a SCRAM password runs only while that user still has one.
         let needs_scram_users = self.has_acls() && owned.iter().any(|(_, owner, _)| owner.has_scram_password);
         let scram_users = if needs_scram_users { Some(self.scram_users().await) } else { None };
 

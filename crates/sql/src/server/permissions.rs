@@ -141,6 +141,9 @@ impl Server {
                             _ => caller.topic(operation, topic)?,
                         }
                     }
+
+                    // This is no permission: it refuses a query whose names cannot become those of its group, stores
+                    // and topics.
                     let application = internal_topics::application(&self.0.options.service_id, id);
                     internal_topics::check_names(&application, &query.planned)?;
                     check_query_count(session, before, after)?;
@@ -206,6 +209,9 @@ impl Checker<'_> {
                     self.control_source(&create.name)?;
                     self.control_writers(&create.name)?;
                 }
+
+                // The WITH clause needs permissions too, because columns are inferred from the topic's schemas, or
+                // from any schema by its id. A query writes the topic, and a declared source reads it.
                 self.settings(&create.settings, if create.query.is_some() { Write } else { Read })?;
                 create.query.iter().try_for_each(|query| self.query(query))
             }

@@ -81,6 +81,7 @@ async fn metrics(
         );
     }
 
+    // The findings, and the figures of views, are those of the monitor's last round.
     let checked = server.0.monitor.checked();
     for finding in &checked.findings {
         page.gauge(reports::findings::METRIC, reports::findings::METRIC_HELP, &finding.labels(), 1);

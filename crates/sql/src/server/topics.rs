@@ -88,6 +88,8 @@ pub(crate) async fn ensure(
             )));
         }
 
+        // A query writes to an existing topic whatever its partition count, and the caller adds a note about the
+        // difference. Only a declared source is refused.
         return match source.partitions {
             Some(wanted) if wanted != count && names_partitions && !source.is_filled_by_query => {
                 Err(Error::statement(format!(

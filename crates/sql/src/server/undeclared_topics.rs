@@ -140,6 +140,8 @@ impl Server {
 
         let mut topics = self.0.admin.list_topics(false).await.map_err(unreachable)?;
         topics.retain(|topic| caller.sees_topic(topic) && topic.as_ref() != self.0.options.command_topic());
+
+        // Columns are inferred only from the registered schemas that the user may read.
         self.restrict_schemas(engine, session);
 
         names.sort_unstable();
@@ -165,6 +167,8 @@ impl Server {
             caller.topic(Operation::Read, topic)?;
             let sample = self.sample(topic, session).await?;
             let source = declare(name, topic, &sample, engine)?;
+
+            // If Connect wrote the records, its schema widens the column types that the sample suggests.
             engine.catalog.insert(self.with_connect_types(source, &sample).await);
         }
         Ok(())
@@ -289,6 +293,8 @@ pub(crate) fn declare(name: &str, topic: &str, sample: &[ConsumerRecord], engine
         None => (Format::Json, inferred),
     };
 
+    // The key column needs a name that no value column has. If ROWKEY is taken, the key's registered schema is not
+    // used, and the key is read as a plain column under the free name.
     let mut key_name = "ROWKEY".to_owned();
     while columns.iter().any(|column| column.name == key_name) {
         key_name.push('_');

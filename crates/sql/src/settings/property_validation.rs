@@ -150,6 +150,8 @@ fn is_effective(name: &str, value: &str) -> Result<bool> {
         name if name.starts_with("ksql.functions.") && name.ends_with(".limit") => {
             value.trim().parse::<u32>().is_ok()
         }
+
+        // The server names the application of each query itself.
         "application.id" => return Ok(false),
         // The stream processing library knows which of the remaining properties it uses.
         name => {

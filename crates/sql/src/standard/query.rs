@@ -108,6 +108,9 @@ impl Server {
             is_run: request.is_run,
             needs: Needs::default(),
         };
+
+        // `named` maps the names in the statement to their inputs. `tables` are the relations that are scanned for
+        // those names, with plain views expanded.
         let tables = expansion.tables(&statement, named.clone()).await?;
 
         let mut needs = expansion.needs;

@@ -205,6 +205,8 @@ impl Tables {
 
     /// Opens the replicas that this server should have, closes the others, and updates its status.
     fn reconcile(&self, sources: &[Arc<Source>]) {
+        // The supervisor suspends the tables of a topic that has repeatedly crashed the process. That ends once the
+        // topic has no table.
         halts::resume_dropped(sources);
         let members = self.peers.members();
 
@@ -229,6 +231,8 @@ impl Tables {
         // A shard that moves is served here until all servers agree on their members and have loaded their shards.
         let is_handed_over = self.peers.all_report(Status { view, is_settled: true });
 
+        // A replica that is no longer wanted is kept only while it can bridge a handover: it must be ready, and its
+        // table must still exist.
         let exists = |table: i64| sources.iter().any(|source| source.id == table);
         let is_obsolete = |id: &ShardId, replica: &mut Arc<Replica>| {
             replica.is_closed()

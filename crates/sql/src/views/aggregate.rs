@@ -61,6 +61,8 @@ fn update_total<'a>(
 
         total.add(&call.function, value, count)?;
         if matches!(call.function, Aggregate::Min | Aggregate::Max) {
+            // `canonical` gives equal values equal bytes, so that a result is retracted as it was emitted. The values
+            // are stored only if the input can retract the extreme, which the next best must then replace.
             let value = canonical(value);
             if !only_appends {
                 let before = context.store.count(key_of(&value), count, value.clone())?;
@@ -160,6 +162,9 @@ impl Group<'_> {
 
         let rows = deltas.iter().try_fold(number(&stored, 0), |rows, delta| plus(rows, delta.count))?;
         let operator = context.id;
+
+        // If groups expire, `time` is the group's value that says when. The store keys of the calls' values start with
+        // it. A changed row holds the group's values, followed by one argument for each call.
         let time = context.expiry_time(0, self.values);
         for (index, (total, call)) in totals.iter_mut().zip(self.calls).enumerate() {
             let arguments = deltas.iter().map(|delta| (&delta.row[self.values.len() + index], delta.count));

@@ -156,6 +156,8 @@ impl Dataflow {
             )));
         }
 
+        // Some operators collect changes before they apply them. How many bytes they may collect depends on the number
+        // of aggregates in the plan.
         let aggregates =
             plan.operators.iter().filter(|operator| matches!(operator.step, Step::Aggregate(_))).count();
         let mut nodes: Vec<Node> = Vec::new();

@@ -87,6 +87,9 @@ impl Reader {
                     .map(|name| Some(all_slots[columns.iter().position(|column| column.name == *name)?]));
                 let slots: Vec<usize> = slots.collect::<Option<_>>().ok_or_else(missing)?;
                 let mut scan = Scan::of_slots(source.clone(), &slots);
+
+                // A view outlives the sample that its input's columns were inferred from, so the inferred columns that
+                // it does not use accept any value.
                 scan.source = Arc::new(source.tolerating_unused(&scan.used));
                 Rows::Source(Box::new(Decoder::for_view(&scan, standard_sql::exact_timestamp)?), slots)
             }
@@ -212,6 +215,8 @@ impl Reader {
             }
         };
 
+        // A key can have a version in each partition. Whether this is the partition that Kafka's default partitioner
+        // gives the key helps to rank those versions.
         let is_default_partition = client::producer::partition_of_key(raw, partitions) == record.partition;
         let version = Version {
             timestamp: record.timestamp,

@@ -252,6 +252,9 @@ impl Joiner<'_, '_> {
                 Pending::End { delta, key } => {
                     let matches = std::mem::take(&mut self.matches);
                     let mut detail = Value::Null;
+
+                    // Where the result depends on whether a row has a match, as in an outer join, the row may also be
+                    // emitted without a partner, and its number of matches is stored with it.
                     if self.counts_matches(self.side) {
                         self.emit_single(self.side, &delta.row, matches > 0, delta.count)?;
                         detail = Value::Bigint(matches);

@@ -94,6 +94,7 @@ impl Output {
 
     /// Folds the addition (`count` is 1) or the retraction (-1) of a row into the pending update of its key.
     fn fold(&mut self, store: &mut dyn Store, key: String, value: String, count: i64) -> Result<()> {
+        // The value counts twice, because an update can hold both an old and a new one.
         let bytes = ENTRY_BYTES + key.len() + 2 * value.len();
         match (self.pending.entry(key), count) {
             (Entry::Vacant(entry), 1) => {

@@ -337,6 +337,8 @@ impl Parser<'_> {
             self.comment()
         } else {
             self.expect("refresh materialized view")?;
+
+            // These two clauses are accepted, and have no effect.
             self.take("concurrently");
             self.take_last("with data");
             self.name().map(Statement::Refresh)

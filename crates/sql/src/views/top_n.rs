@@ -130,12 +130,17 @@ fn keep_winners(
         }
         let row_start = finish_key(&mut key, &row);
         let entry = entries.entry(Bytes::copy_from_slice(&key)).or_insert(Entry { count: 0, row_start });
+
+        // More copies of a row than the limit can never be shown, and no row is retracted here, so the count is
+        // capped.
         entry.count = state::plus(entry.count, count)?.min(top.limit as i64);
         if entries.len() > top.limit {
             entries.pop_last();
         }
     }
 
+    // An entry can stand for several copies, so the limit may be reached before the last entry. Only the entries up to
+    // the last winner are stored.
     let last_winner = winners(top, &entries).pop();
     let wins = |key: &Bytes| last_winner.as_ref().is_some_and(|last| **key <= *last.key);
     for (key, entry) in entries.iter().filter(|(key, entry)| wins(key) && stored.get(*key) != Some(entry)) {

@@ -73,6 +73,7 @@ impl Engine {
             return Ok(());
         }
 
+        // As in Kafka, a retention of -1 is unlimited, and -1 replicas are the broker's default.
         let with = With::read(&create.settings)?;
         for (name, least, most) in [
             ("RETENTION_MS", -1, i64::MAX),
@@ -86,6 +87,8 @@ impl Engine {
             }
         }
 
+        // Only a declared source takes its window size from the WITH clause. The planner checks the windows of a
+        // query.
         if create.query.is_none()
             && self.catalog.plan_version().validates_windows()
             && let Some(Windowing::Time { size: ..=0, .. }) = source.windowing

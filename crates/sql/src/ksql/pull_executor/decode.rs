@@ -53,6 +53,10 @@ impl Decoder {
         let (columns, scope, _) = Columns::of(&source, &source.name);
         let part_decoder = |is_key: bool| -> Result<PartDecoder> {
             let (part, role) = if is_key { (Part::Key, Role::Key) } else { (Part::Value, Role::Value) };
+
+            // `slots` are the row's slots for the key or the value, and `own` the source's columns in the same order.
+            // The value's slots include the header columns. The codec does not read those, so they get no flag in
+            // `used`.
             let slots = scope.0.iter().zip(&scan.used).filter(|(slot, _)| slot.part == part);
             let own = source.schema.0.iter().filter(|column| (column.role == Role::Key) == is_key);
             let is_time = |name: &str| source.timestamp.as_ref().is_some_and(|time| time.column == name);
@@ -67,6 +71,8 @@ impl Decoder {
         let is_plain =
             scope.0.iter().zip(&scan.used).all(|(slot, is_used)| !is_used || slot.part == Part::Value)
                 && source.schema.0.iter().all(|column| matches!(column.role, Role::Key | Role::Value));
+
+        // `omissions` warns of fields that the inferred columns of an undeclared topic leave out.
         Ok(Self {
             width_if_plain: is_plain.then_some(scope.0.len()),
             omissions: Omissions::of(&source, &scan.used),
@@ -204,6 +210,9 @@ impl Decoder {
         };
 
         let PartDecoder { codec, used, buffer: values } = &mut self.value;
+
+        // The buffer still holds the previous row. A plain row is overwritten in place and keeps its padding of nulls,
+        // but any other row must start empty, because its further columns are added again below.
         if self.width_if_plain.is_none() {
             values.clear();
         }

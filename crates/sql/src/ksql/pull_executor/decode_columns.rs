@@ -213,11 +213,16 @@ impl DirectDecoder {
 
         for (column, slot) in rows.row(size(record)).iter_mut().zip(slots) {
             match cells.get(*slot) {
+                // The cells are reused between JSON records, so a column whose member this record lacks may hold a
+                // stale cell.
                 Some(_) if matches.get(*slot) == Some(&Match::None) => column.push(&Value::Null),
                 Some(Cell::Integer(number)) => column.push_integer(*number),
                 Some(Cell::Double(number)) => column.push_double(*number),
                 Some(Cell::Text(range)) => {
                     let text = &text[range.clone()];
+
+                    // Change data capture writes this placeholder instead of a large value that an UPDATE has not
+                    // changed. The query gets a warning, and the placeholder as the value.
                     if text == formats::captured::PLACEHOLDER {
                         report_placeholder(&self.topic, record);
                     }

@@ -46,12 +46,15 @@ pub(super) fn used_loss(
 ) -> Option<Loss> {
     let is_object = source.value.format == Format::Json && source.value.is_wrapped(used.len(), false);
     let mut text = std::str::from_utf8(value).ok().filter(|_| is_object);
+
+    // The row may be nested in Connect's envelopes. `path` names the members that lead to the row.
     for field in source.value.envelopes.path() {
         text = text
             .and_then(|text| Some(members(text).ok()?.into_iter().find(|(name, _)| name == field)?.1.get()));
     }
     let Some(Ok(object)) = text.map(members) else { return Some(noted) };
 
+    // Header columns have a slot in the row but no flag in `used`, so the slots are numbered before they are left out.
     let slots = source.schema.0.iter().filter(|column| column.role != Role::Key).enumerate();
     let columns = slots.filter(|(_, column)| column.role == Role::Value).zip(used);
     let mut worst = None;

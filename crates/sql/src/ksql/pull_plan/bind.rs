@@ -68,6 +68,8 @@ impl Binder<'_> {
         }
 
         let mut select = query.select.clone();
+
+        // `extract` replaces the calls of table functions, such as EXPLODE, by the columns that the new step computes.
         if !is_grouped && let Some(explode) = explode::extract(&plan.scope, &mut select, self.catalog)? {
             let scope = explode.scope.clone();
             plan = Plan::new(Node::Explode(plan, Arc::new(explode)), scope);
@@ -90,6 +92,8 @@ impl Binder<'_> {
             items.iter().try_for_each(|item| check_no_position(&scope, &item.value, "SELECT"))?;
         }
 
+        // A result column is marked as a key if it is a group of an aggregate, or a key column or window bound of a
+        // table. The rows of a stream that is not grouped have no key columns.
         let role = |item: &Item| match item.value {
             Expression::Slot(slot) if is_grouped && plan.scope.0[slot].part == Part::Key => Role::Key,
             Expression::Slot(slot) if !is_grouped && !reads_stream => {

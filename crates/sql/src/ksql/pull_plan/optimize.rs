@@ -79,6 +79,8 @@ fn push_down(
         Node::Sort { input, keys, top } => {
             Node::Sort { input: below(input, take_movable(&mut conditions, Some))?, keys, top }
         }
+
+        // A window function and a limit must see all their input: a condition below them would change their results.
         Node::Over(input, over, function) => Node::Over(below(input, Vec::new())?, over, function),
         Node::Limit { input, offset, count } => {
             Node::Limit { input: below(input, Vec::new())?, offset, count }
@@ -153,6 +155,8 @@ fn implied(condition: &Expression) -> Vec<&Expression> {
 fn join_key(condition: &Expression, join: &Join) -> Option<(Expression, Expression)> {
     let Expression::Compare(Comparison::Equal, a, b) = condition else { return None };
     let width = join.left.scope.0.len();
+
+    // A side that calls RANDOM or UUID is no key, because two evaluations for the same row can differ.
     let reads_only = |side: &Expression, is_left: bool| {
         let slots = side.slots();
         !slots.is_empty() && !is_random(side) && slots.iter().all(|slot| (*slot < width) == is_left)
@@ -246,6 +250,7 @@ fn prune(plan: &mut Plan, mut used: Vec<bool>) {
         Node::Limit { input, .. } => input,
     };
 
+    // The flags of the columns that this operator appends, or of a join's right side, do not apply to `input`.
     used.truncate(input.scope.0.len());
     prune(input, used);
 }

@@ -64,7 +64,8 @@ impl Server {
         text: &str,
         session: &Session,
     ) -> Result<Results, Rejection> {
-        // This authorizes the query. The tenant holds the quotas and limits of the session's user: a turn limits how
+        // `engine_for` authorizes the query, and returns a copy of the engine in which the topics that the query names
+        // are declared as streams. The tenant holds the quotas and limits of the session's user: a turn limits how
         // many of the user's requests evaluate expressions at once, and a slot how many queries run.
         let engine = self.engine_for(query, session).await?;
         self.check_properties(session)?;
@@ -80,6 +81,8 @@ impl Server {
                 .try_for_each(|scan| session.caller.topic(Operation::Read, &scan.source.topic))?;
             self.pull(plan, schema, &engine.properties, tenant).await?
         } else {
+            // The first dead letter may create its topic with the server's login, so the caller must be allowed to
+            // create it.
             self.check_dead_letter_topic(&session.caller, &engine.properties).await?;
             let slot = tenant.slot().await?;
             // If the client leaves meanwhile, the query must still get far enough to clean up after itself.
@@ -110,6 +113,8 @@ impl Server {
         // A turn limits how many of the user's requests evaluate expressions at once.
         let tenant = self.0.tenants.of_session(session).await;
         let _turn = tenant.turn().await;
+
+        // The plan never runs, so its target may discard the rows.
         let plan_push = || {
             crate::ksql::streaming_query::plan(
                 query,

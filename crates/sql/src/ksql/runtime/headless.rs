@@ -62,6 +62,8 @@ impl Server {
         let pieces = crate::syntax::parser::split(&text).map_err(|error| failed(error.explain(&text)))?;
 
         // INSERT statements are deferred, because they are checked against the queries that the whole file leaves out.
+        // `is_startup` marks the server's own session, whose changes are accepted although those of clients are
+        // refused.
         let mut session = Session { is_startup: true, ..Session::default() };
         let mut listed = Vec::new();
         let mut inserts = Vec::new();

@@ -317,6 +317,9 @@ impl Runner {
             self.ends.send_replace(change);
         }
 
+        // These checks record whether each owner may still run its query, and stop the queries whose topic was created
+        // again or whose output limits have changed. The wait lets `supervise` start a stopped query again in this
+        // round.
         self.check_owners(&wanted).await;
         self.check_topic_ids(&wanted).await;
         self.check_limits(&wanted).await;
@@ -498,6 +501,8 @@ impl Runner {
         if let Some(Failure { error, stopped: Some(_), .. }) = failure {
             return Health::stopped(format!("{error} The query is stopped; PAUSE and RESUME restart it."));
         }
+
+        // A restarted query keeps showing ERROR until it has run for `PROBATION`.
         let health = Health {
             state: match state {
                 _ if failure.is_some_and(|last| last.retry_at.elapsed() < PROBATION) => "ERROR",
@@ -544,6 +549,7 @@ impl Runner {
         quotas: Option<Arc<Quotas>>,
         health: Health,
     ) -> Health {
+        // The query does not start if one of its topics no longer has the id that was stored with the query.
         match topic_ids::replaced(&self.admin, &self.options, &[query]).await.map(|mut found| found.pop()) {
             Ok(None) => {}
             Ok(Some((_, topic))) => {
@@ -629,6 +635,7 @@ pub(crate) async fn start(
     quotas: Option<&Arc<Quotas>>,
     server_id: Option<u64>,
 ) -> streams::Result<Streams> {
+    // The throttle counts the query's records toward these quotas, and slows the query when they are exceeded.
     planned.throttle.attach(quotas);
     let problems = planned.problems.clone();
     let late = planned.problems.clone();
@@ -637,6 +644,11 @@ pub(crate) async fn start(
 
     // Exactly-once commits more often, because a transaction's records reach the next stage or query only with its
     // commit.
+    //
+    // `task_colocation` keeps on one thread the tasks whose order a window or a join depends on, so that the results
+    // of a backlog do not depend on the number of threads and servers. `validate_timestamps` sends a record whose
+    // timestamp an output would reject to `on_error`, instead of stopping the query. `event_time_retention` lets the
+    // changelogs of windows expire by stream time, so that the brokers do not delete open windows with old timestamps.
     let is_exactly_once = properties.get(guarantee::PROPERTY) == Some(guarantee::EXACTLY_ONCE);
     let mut builder: StreamsOptions = Streams::builder(id, "")
         .client(crate::server::client_of(options))
@@ -685,13 +697,17 @@ pub(crate) async fn start(
     for (name, value) in properties.0.iter().filter(|(name, _)| !is_own(name)) {
         builder = builder.set(name.strip_prefix("ksql.streams.").unwrap_or(name), value)?;
     }
+
+    // A static member keeps its tasks while it is away. It leaves the group when it is closed, so that this happens
+    // only across a crash.
     if let Some(id) = server_id
         && properties.0.keys().all(|name| !name.ends_with("group.instance.id"))
     {
         builder = builder.set("group.instance.id", &format!("ottla-sql-{id:x}"))?.leave_group_on_close(true);
     }
 
-    // A thread waits for its quota in the middle of a batch, and commits only between batches.
+    // A thread waits for its quota in the middle of a batch, and commits only between batches. So the batches are made
+    // small, and transactions get a long timeout unless a property sets one.
     if let Some(records) = quotas.and_then(|quotas| quotas.records_per_poll()) {
         builder = builder.set("max.poll.records", &records.to_string())?;
         if properties.0.keys().all(|name| !name.ends_with("transaction.timeout.ms")) {

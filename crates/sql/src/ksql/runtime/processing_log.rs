@@ -50,6 +50,9 @@ impl ProcessingLog {
         let (Some(topic), unlogged) = (&self.topic, problems.take_unlogged()) else { return };
         let record = |Problem { text, time, unreadable_in }: Problem| {
             let text = if has_acls && !self.includes_values { HIDDEN } else { &text };
+
+            // The `type` numbers are those of ksqlDB's layout. `unreadable_in` is the topic of a record that could not
+            // be deserialized.
             let message = match unreadable_in {
                 Some(topic) => {
                     json!({"type": 0, "deserializationError": {"errorMessage": text, "cause": [], "topic": topic}})

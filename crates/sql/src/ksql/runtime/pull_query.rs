@@ -85,6 +85,9 @@ impl Server {
         tenant: Tenant,
     ) -> Result<Results> {
         let mut problems = Arc::<Problems>::default();
+
+        // `is_lookup` holds for every query that reads no stream, even for the scan of a whole table. Only a small
+        // lookup, of a few keys, can run inline.
         let is_lookup = !plan.reads_stream();
         if !is_lookup && !properties.is("ksql.query.pull.stream.enabled", true) {
             return Err(Error::statement(
@@ -295,6 +298,8 @@ fn run_inline(
     budget: Budget,
 ) -> Result<Option<mpsc::Receiver<Result<Found>>>> {
     let (found, spill) = (Mutex::new((Vec::new(), 0)), Spill::default());
+
+    // An inline plan only filters, projects and limits. No operator keeps rows, so none needs memory.
     let resources = Resources {
         storage,
         problems,

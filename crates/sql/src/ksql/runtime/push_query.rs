@@ -96,6 +96,8 @@ impl Server {
                 _slot: slot,
             };
             tokio::spawn(follower.run(stopped));
+
+            // The header of a push query shows every column as a value column.
             Results::new(self, schema.without_roles(), rows, problems)
         } else {
             self.application(&id, query, engine, stopped, (&quotas, slot)).await?
@@ -183,6 +185,8 @@ impl Server {
 
         let planned = plan(query, &engine.catalog, &engine.properties, Target::Client(Arc::new(deliver)))?;
         let application = format!("_confluent-ksql-{}{id}", self.0.options.service_id);
+
+        // This refuses a query whose names cannot become those of its group, stores and topics.
         internal_topics::check_names(&application, &planned)?;
 
         if !engine.properties.starts_at_earliest() {
@@ -219,6 +223,8 @@ impl Server {
             }
         };
 
+        // The header of a push query shows every column as a value column. `NO_INITIAL_ROW` is the planner's note that
+        // an aggregate without GROUP BY has no row before its first record.
         let mut results = Results::new(self, planned.schema.without_roles(), rows, planned.problems.clone());
         results.notes.extend(planned.notes.iter().filter(|note| *note != NO_INITIAL_ROW).cloned());
         let server = self.clone();
@@ -235,6 +241,8 @@ impl Server {
             }
 
             drop(errors);
+
+            // A thread that waits for its quota could not stop, so the waits are ended.
             planned.throttle.release();
             // The planned topology holds the sender, so dropping it ends the client's results.
             drop(planned);

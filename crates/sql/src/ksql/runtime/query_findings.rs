@@ -75,6 +75,8 @@ fn check(query: &Persistent, watched: &Watched, health: Health, round: &mut Roun
         round.report(new(Code::QueryStalled, cause).since(since_ms));
     } else if let Some(run) = rejections {
         let cause = format!("it skips all its records, {} in a row: {}", run.count, example());
+
+        // This finding already says that records are skipped, so the warning below is left out.
         return round.report(new(Code::QueryRejecting, cause).since(run.since_ms));
     }
 

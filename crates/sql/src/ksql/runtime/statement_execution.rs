@@ -133,6 +133,9 @@ impl Server {
         session.revoked_reader = self.revoked_reader(statement, session).await?;
         self.authorize(statement, session)?;
         self.check_not_shadowing(&named_sources(statement), session).await?;
+
+        // The property is validated like one of SET: an unknown name is an error, and one without effect gives a
+        // warning.
         if let Statement::AlterSystem { name, value } = statement {
             warnings.extend(property_validation::session(name, value)?);
         }
@@ -256,11 +259,16 @@ impl Server {
             let is_new_query = query.is_some_and(|query| !before.contains_key(&query.id));
 
             if let Some(query) = query {
+                // The first dead letter may create its topic with the server's login, so the caller must be allowed to
+                // create it.
                 self.check_dead_letter_topic(&session.caller, &query.properties).await?;
                 notes.extend(query_notes(query, before.get(&query.id), &engine));
                 if is_new_query && query.properties.starts_at_earliest() {
                     notes.extend(join_backlog::note(&self.0.admin, query).await);
                 }
+
+                // The guarantee is stored with the statement, so that the query keeps it whatever the server's default
+                // becomes.
                 if query.properties.get(guarantee::PROPERTY).is_none() {
                     let chosen;
                     (chosen, fallback) = self.default_guarantee(query, before.get(&query.id)).await?;
@@ -299,6 +307,8 @@ impl Server {
             before.values().filter(|query| !engine.queries.contains_key(&query.id)).collect();
         self.clean_up_terminated(terminated).await;
 
+        // The dropped source's query has stopped by now, so its topic gets no more rows. If the topic stays, the end
+        // of a table's rows is recorded, so that a new table of the same name can delete them.
         if let Some((source, true)) = dropped {
             topics::delete(&self.0.admin, std::slice::from_ref(&source.topic)).await?;
             schema_registry::delete(&self.0.registry, source).await?;
@@ -348,6 +358,8 @@ impl Server {
         let TargetSource { source, query, is_new_query } = target;
         let mut notes: Vec<String> = Vec::new();
 
+        // `check_creation` says whether the topic is missing, and checks that the caller may create it. The notes tell
+        // of tables whose topics may have lost rows to retention.
         let is_new_topic = self.check_creation(&session.caller, &source.topic).await?;
         if let Some(query) = query {
             notes.extend(self.notes_of_lost_rows(&query.planned.reads).await);
@@ -363,6 +375,9 @@ impl Server {
         } else {
             None
         };
+
+        // `needed` is the retention under which no result expires before the record that caused it, or before the
+        // RETENTION of its window.
         let retention = match query {
             Some(query) => {
                 sink_retention::needed(&self.0.admin, query, window.and_then(|window| window.retention)).await
@@ -379,6 +394,8 @@ impl Server {
         if names_partitions && source.partitions.is_some_and(|wanted| wanted != partitions) {
             notes.push(format!("PARTITIONS has no effect: its topic exists, and has {partitions}."));
         }
+
+        // The ids of the query's topics are stored, so that the query notices if one is deleted and created again.
         if let Some(query) = query {
             entry.topic_ids = topic_ids::read(&self.0.admin, &self.0.options, query).await?;
         }
@@ -386,6 +403,8 @@ impl Server {
             notes.extend(sink_retention::note(&self.0.admin, query, needed).await);
         }
 
+        // Registering changes the topic's schemas, so it is skipped for a caller who may only read the topic, and for
+        // a topic that no statement may write. The last argument says that a query writes the source.
         if session.caller.allows(Operation::Write, ResourceType::Topic, &source.topic)
             && !self.0.read_only.contains(&source.topic)
         {
@@ -447,6 +466,7 @@ impl Server {
             )));
         }
 
+        // The topic's rows are not all the new query's, so a later table of this name must not delete them.
         entry.has_earlier_records = true;
         let repeats = if sink.kind == Kind::Stream {
             " If an earlier query wrote them from the same input, they can now be there twice, and double the totals over it."

@@ -191,6 +191,7 @@ impl Server {
             return Ok(Some(Layout { encoding, kind: SqlType::String }));
         }
 
+        // The registered schema counts only if the record has a schema id, as a prefix or in a header.
         let has_id = Frame::parse(bytes, part.consumed_header(&record.headers).as_deref()).is_ok();
         Ok(has_id.then(|| registered_layout(topic, part, schemas)).flatten())
     }
@@ -227,11 +228,14 @@ impl Server {
         };
         let newest = sample.iter().filter(|record| record.value.is_some()).max_by_key(rank);
 
-        // In the calls of `format` below, `true` selects the key's format, and `false` the value's.
+        // `restricted` shows only the schemas that the user may read. In the calls of `format` below, `true` selects
+        // the key's format, and `false` the value's.
         let schemas =
             self.read(|state| state.restricted(state.engine.catalog.schemas.clone(), session.user.as_ref()));
         let names_format = with.format(false)?.is_some();
         let Some(value) = self.layout(&topic, newest, Part::Value, &schemas).await? else {
+            // A statement that names its format gets its ordinary error about the missing columns, instead of the one
+            // below.
             if names_format {
                 return Ok(None);
             }
@@ -243,6 +247,7 @@ impl Server {
             .into());
         };
 
+        // A key without a schema is taken for a string if it is UTF-8 without NUL bytes.
         let has_text_key = newest
             .and_then(|record| record.key.as_ref())
             .is_some_and(|key| std::str::from_utf8(key).is_ok_and(|text| !text.contains('\0')));

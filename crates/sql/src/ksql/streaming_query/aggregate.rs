@@ -128,6 +128,8 @@ impl Grouping {
         let mut used: Vec<Used> = Vec::new();
         for expression in items.iter().map(|item| &item.value).chain(&having) {
             collect(expression, &mut |call| {
+                // Aggregates and groups are evaluated on the input rows, which have no window yet, so they cannot use
+                // its bounds.
                 if query.window.is_some() && call.slots().iter().any(is_bound) {
                     return Err(Error::statement(ONLY_SELECT));
                 }
@@ -351,7 +353,9 @@ impl Planner<'_> {
             }
         }
 
-        // What is recorded here decides whether a replacement of the query may take over its state.
+        // What is recorded here decides whether a replacement of the query may take over its state. `stored` are the
+        // column types of an input table, whose rows are kept to retract them. `pin_functions` adds the definitions of
+        // the user-defined functions that an expression calls.
         let shown: Vec<_> = groups
             .iter()
             .chain(totals.0.iter().map(|used| &used.call))
@@ -376,6 +380,8 @@ impl Planner<'_> {
         let output = &mut result.output;
         output.scope = scope;
         output.keys = keys;
+
+        // An aggregate's result is a table, whose rows have the time of the input record that caused them.
         output.changes = Changes::Update;
         output.time = Time::Derived;
         output.partitioning = partitioning;
@@ -413,6 +419,9 @@ impl Planner<'_> {
         // Only later aggregates of a query have a number in their store's name.
         let name = self.next_name("Aggregate");
         let is_first = name == "Aggregate-1" || !self.catalog.plan_version().numbers_aggregate_stores();
+
+        // `delay` is how long an earlier outer join holds rows back. The grace period grows by it, so that those rows
+        // are not late.
         let clause = query.window.map(|window| with_delay(window, query.emit, input.delay));
 
         // COUNT_DISTINCT, and MIN and MAX over a table, keep their values in stores of their own.
@@ -559,10 +568,14 @@ impl Aggregation {
         };
         let (calls, arguments_guard) = (self.totals.clone(), guard.clone());
         let arguments = move |row: &Row| {
+            // `run_exactly` applies the row's budget. Its outer error is an overflow, which stops the query, because
+            // skipping the record would give a partial total. Its inner error is any other excess.
             let arguments = arguments_guard.run_exactly(|| calls.arguments(row, copies));
             arguments_guard.problems.collect();
             Ok(arguments??)
         };
+
+        // Aggregates such as LATEST_BY_OFFSET take one more argument, which grows with each row of a group.
         let arguments = match self.totals.needs_sequence_number() {
             true => sequence_numbers::append(builder, stream, &self.store, arguments),
             false => stream.try_map_values(arguments),
@@ -635,6 +648,9 @@ fn in_windows(
     // their results are dropped.
     let has_heartbeats = idle_timeout.is_some();
     let (initial, add, merge) = (totals.clone(), totals.clone(), totals.clone());
+
+    // These initial states carry a marker. HAVING sees them as the old row of a new group, and by the marker knows not
+    // to report errors for that row.
     let initial = move || initial.before_first_record();
     let add_guard = guard.clone();
     let add = move |key: &Key, row: &Row, states: Row| {
@@ -644,6 +660,8 @@ fn in_windows(
     let is_final = emit == Some(Emit::Final);
     let strategy = if is_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
     let grace = grace(clause, emit);
+
+    // A store must keep a window for at least its size and its grace period, so a shorter RETENTION is raised.
     let with_retention = |size: i64| {
         clause.retention.map_or(store.clone(), |retention| {
             store.clone().retention(ms(retention.max(size.saturating_add(grace))))

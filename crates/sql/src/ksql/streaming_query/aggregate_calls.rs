@@ -97,6 +97,8 @@ impl Used {
         };
         let aggregate: Arc<dyn Aggregate> = (definition.make)(&made).into();
 
+        // `given` are the types of the arguments, and `wanted` those of the overload that was chosen. An argument of
+        // another type is widened to the wanted one.
         let cast = |(from, to): (&Compiled, &SqlType)| {
             from.kind.as_ref().filter(|from| *from != to).and_then(|from| widen(from, to))
         };

@@ -94,6 +94,8 @@ pub(crate) fn extract(
     let mut shown = Vec::new();
     for item in select {
         let SelectItem::One { value, alias, .. } = item else { continue };
+
+        // A column or a struct's field is named after itself, even if the struct comes from a table function.
         let is_field = matches!(value, Expression::Field(..) | Expression::Column { .. });
         let changed = value.rewrite::<Error>(&mut |part| match part {
             Expression::Call { name, arguments, .. } if is_table_function(name) => {

@@ -180,6 +180,9 @@ impl Planner<'_> {
         let placement =
             if is_foreign { left.placement.clone() } else { Some(placement::common(both[0], both[1])) };
         let routes = self.version_1_routes(both, placement.as_ref(), is_foreign)?;
+
+        // `is_unordered` says that the rows have passed a foreign-key join, for which no other input waits. A later
+        // join of a stream with such a table gets a note.
         let mut output = Output {
             scope,
             keys,
@@ -193,6 +196,9 @@ impl Planner<'_> {
             is_partitioned: false,
             ..left.clone()
         };
+
+        // A foreign key that is computed, unlike a plain column, can overflow. It then gets a step that stops the
+        // query at such a row.
         let checks_foreign_key = is_foreign
             && self.catalog.plan_version().checks_join_overflow()
             && of_left.iter().any(|expression| !matches!(expression, Expression::Slot(_)));
@@ -308,6 +314,9 @@ impl Planner<'_> {
         }
 
         let residual = residual.into_iter().reduce(|a, b| Expression::And(Box::new(a), Box::new(b)));
+
+        // A join of tables evaluates these expressions again to retract a row, so a function whose result can change
+        // gets a note.
         if left.is_table() {
             for expression in of_left.iter().chain(&residual) {
                 self.note_volatile(expression, "A join of tables");
@@ -344,11 +353,15 @@ impl Planner<'_> {
             route = plan::Route::OnePartition;
         }
 
+        // A stream sees only the latest rows of a table. The notes warn if the table does not advance together with
+        // the stream, or if only the stream has event times.
         if right.is_table() && !left.is_table() {
             self.notes.extend(join_time::order_note(left, right).map(str::to_owned));
             self.notes.extend(join_time::lookup_note(&self.reads).map(str::to_owned));
         }
 
+        // `time_spread` is how far a row's time can exceed the ROWTIME of its sources after an earlier join. `widen`
+        // extends the window so that no pair is missed because of that.
         let (time_spread, delay) = match method {
             Method::Within(within) if self.catalog.plan_version().widens_join_windows() => {
                 join_time::widen(within, holds_unmatched, left, right, GRACE)
@@ -676,6 +689,7 @@ impl Join {
             }
             (Flow::Stream(a), Flow::Table(b), _) => Flow::Stream(match kind {
                 JoinKind::Inner => {
+                    // A record without a row in the table is dropped, and counted as unmatched.
                     let problems = builder.guard.problems.clone();
                     a.join_table_or_else(
                         &b,

@@ -121,6 +121,8 @@ fn equality(
     };
 
     let of_right = of_right.map_slots(|slot| slot - border);
+
+    // The types must be equal, because keys match by their bytes, which differ between types.
     match (left.scope.compile(&of_left)?.kind, right.scope.compile(&of_right)?.kind) {
         (Some(a), Some(b)) if a == b => Ok(Equality { left: of_left, right: of_right, kind: a }),
         (a, b) => Err(Error::statement(format!(

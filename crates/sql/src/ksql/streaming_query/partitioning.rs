@@ -71,7 +71,8 @@ impl Planner<'_> {
         }
 
         // An outer join also passes on records without a key, and only the step that sets a new key counts those
-        // records.
+        // records. `is_exact` says that no outer join can have left a key column null. If that step is left out,
+        // `count_null_values` makes the source report the records with a null value, which the aggregate drops.
         let is_exact = output.keys.iter().all(|key| key.optional.is_empty());
         if is_key && is_exact && output.partitioning == Partitioning::ByKey {
             stream.count_null_values();

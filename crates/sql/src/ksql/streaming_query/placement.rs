@@ -111,6 +111,8 @@ impl Placement {
                 && let Ok(Some(bytes)) = placement.routing_key(key)
                 && client::producer::partition_of_key(&bytes, count as usize).0 != partition
             {
+                // A misplaced key makes a join miss its match, so each is reported. An aggregate is still right if all
+                // producers place keys alike, so it gets only one warning.
                 if is_joined {
                     problems.add(format!(
                         "the join cannot find a key of {topic}-{partition}: its producer uses another partitioner or key \

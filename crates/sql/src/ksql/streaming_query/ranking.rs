@@ -165,7 +165,12 @@ impl Planner<'_> {
         }
 
         let detail = format!("{over} up to {top}");
+
+        // `state` describes what the stores hold. CREATE OR REPLACE is refused if that description changes.
         self.state.push(format!("{detail} {:?}", scope.kinds()));
+
+        // The records stay in the partitions of the PARTITION BY columns, which are then only a part of the key. That
+        // is enough for a store but not for a join, so `extends_keys_in_place` is false if a join reads this result.
         let partitioning = if is_number_in_key && self.extends_keys_in_place() {
             Partitioning::ByPartOfKey
         } else {
@@ -186,6 +191,8 @@ impl Planner<'_> {
             guard: self.guard.clone(),
         };
 
+        // Without ORDER BY, rows are numbered as they arrive and keep their numbers, so the result is a stream. With
+        // it, a new row can displace others, so the result is a table.
         let changes = if ranking.order_by.is_empty() { Changes::Append } else { Changes::Update };
         let mut ranked = input.then(|input| Node::Rank(input, Arc::new(ranking)));
         let output = &mut ranked.output;

@@ -97,6 +97,9 @@ impl Planner<'_> {
                 let marks: Arc<[_]> = projection.marks().into();
                 let stream = results(builder, relation, projection)?;
                 let stream = if is_table { stream } else { rows_where(&stream, |_| Ok(true)) };
+
+                // `Delivering` hands the rows to the client. The step stays in the topology although its result is
+                // dropped.
                 let end: KStream<Key, Row> = stream
                     .process(move || Delivering { deliver: deliver.clone(), marks: marks.clone() }, &[]);
                 drop(end);
@@ -184,6 +187,9 @@ impl Planner<'_> {
         };
         check(&key, &schema.keys(), true).map_err(refused)?;
         check(&value, &schema.values(), false)?;
+
+        // With a schema id in the WITH clause, the results are written with that registered schema, so they must fit
+        // it.
         let schemas = &self.catalog.schemas;
         schema_inference::check_registered(&key, &schema.keys(), true, schemas)?;
         schema_inference::check_registered(&value, &schema.values(), false, schemas)?;

@@ -330,6 +330,9 @@ impl Processor<Key, Row, Key, Row> for AddColumns {
 
         let (partition, offset) =
             context.record_metadata().map_or((0, 0), |(_, partition, offset)| (partition, offset));
+
+        // The serdes may drop a header with a schema id from the record. The header columns show the headers as they
+        // were before that.
         let headers = context.original_headers().unwrap_or(record.headers);
         let place = Place { timestamp: record.timestamp, partition, offset, headers };
         if let Some(check) = &self.check {
@@ -390,6 +393,10 @@ impl Planner<'_> {
         if !self.reads.iter().any(|known| known.name == source.name) {
             self.reads.push(source.clone());
         }
+
+        // The placement says in which partition Kafka's default partitioner puts each key. `check` reports the records
+        // that a join or an aggregate cannot use: those without a key, and those in another partition if the plan
+        // relies on the placement.
         let placement = Placement::of(source, self.catalog)?;
         let (columns, scope, keys) = Columns::of(source, alias);
         let check = placement.check(source, self.guard.problems.clone());

@@ -75,6 +75,9 @@ impl Builder {
                     Route::OnePartition => {
                         self.repartitioned(&stream, Repartitioned::named(name).partitions(1))
                     }
+
+                    // This repartitions the records of a source table, and drops those that a newer update of their
+                    // key has superseded.
                     Route::LatestUpdates => super::update_order::latest_updates(self, &stream, &name),
                 })
             }

@@ -56,6 +56,9 @@ impl Record {
                 Target::Column(column) | Target::Converted(column) => {
                     // A failed attempt to read a scalar may have moved the reader.
                     reader.rest = start;
+
+                    // Skipping only moves the reader to the next field. The value itself is decoded from `start`
+                    // below.
                     self.layouts.skip(position, &mut reader).ok()?;
 
                     let value = avro::read(&mut record.slice_ref(start), schema, names).ok()?;

@@ -115,10 +115,14 @@ pub(super) async fn insert(
     let known = server.read(|state| insert_values::target(&state.engine.catalog, &name).cloned());
     let refused = |error| Failure::statement(&error, &target, Vec::new());
     let source = known.map_err(refused)?;
+
+    // This refuses another user's source with the name of a topic that this user may not read, because that user would
+    // receive the rows that are meant for the topic.
     server.check_not_shadowing(&[&name], &session).await.map_err(refused)?;
     let authorized = server.authorize_write(&session.caller, &source.topic);
     authorized.map_err(|rejection| Failure::rejected(rejection, &target, Vec::new()))?;
 
+    // The audit log gets one entry for the whole request, without its rows.
     let tenant = server.0.tenants.of_session(&session).await;
     let change = format!("INSERT INTO {:?} VALUES; topics {:?}", source.name, source.topic);
     session.caller.record_change(&change, axum::http::StatusCode::OK);

@@ -123,6 +123,7 @@ pub(super) async fn print(server: &Server, statement: &Statement, sql: &str, ses
         return Err(refused(Error::statement(format!("Could not find topic '{topic}'.{near}"))));
     }
 
+    // The slot counts toward the user's limit of running queries, until the task below ends.
     let tenant = server.0.tenants.of_session(session).await;
     let slot = tenant.slot().await.map_err(refused)?;
     let mut options = server.0.client.consumer();

@@ -222,6 +222,7 @@ pub(super) async fn query_stream(
         .await;
     }
 
+    // PRINT has lines of text, which do not fit a JSON array. If the client asks for an array, `begin` refuses PRINT.
     let accepts = accepted(&headers);
     let is_array = accepts.contains(JSON);
     if let (Statement::Print { .. }, false) = (&statement, is_array) {

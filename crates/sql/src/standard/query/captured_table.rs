@@ -82,6 +82,8 @@ impl standard_sql::Table for CapturedTable {
         let columns = Vec::from_iter(columns.iter().map(|index| self.table.columns[*index].clone()));
         self.current.check_columns(&self.table, &columns).map_err(to_analytics)?;
         let scan = Scan { keys: self.keys(bounds), ..Scan::of_slots(self.source.clone(), &[]) };
+
+        // Without keys the whole table is read, which `ksql.query.pull.table.scan.enabled` can forbid.
         self.reading.check_scan(&scan).map_err(to_analytics)?;
 
         let (unit, rows) = match &scan.keys {

@@ -190,6 +190,7 @@ impl Expansion<'_> {
         let ranges = self.ranges(&source).await?;
         self.warn_of(&source, &ranges).await;
 
+        // The reader is warned if the table's connector has been deleted, or has yet to finish its snapshot.
         let tables = &self.server.0.captured_tables;
         let cause = tables.end_of_capture(&current).or(tables.unfinished_snapshot(&current).await);
         if let Some(notice) = cause.map(|cause| format!("{cause}."))
@@ -251,6 +252,8 @@ impl Expansion<'_> {
             let end = self.ranges(&source).await?.into_values().next().unwrap_or_default().end;
             self.reading.cluster.require_offset(&source, end);
         } else if self.is_run && is_first_use {
+            // The session must see the effects of its own writes to the view's input tables. `check_readable` then
+            // fails if the view lacks rows, and returns how far its output is committed, which the scan must reach.
             self.needs.warnings.extend(self.server.wait_for_written_rows(view, self.session).await?);
             let readable = self.server.check_readable(view.id, self.session).await?;
             self.needs.warnings.extend(readable.warnings);

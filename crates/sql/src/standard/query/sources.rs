@@ -102,6 +102,8 @@ impl Server {
         for name in names {
             match views.named(name).filter(|view| session.sees_view(view, views)) {
                 Some(view) => {
+                    // This refuses another user's view with the name of a topic that this user may not read, because
+                    // that user could supply the rows of a statement that means the topic.
                     self.check_view_not_shadowing(view, session).await?;
                     resolved.push((name.clone(), Input::View { id: view.id, columns: view.columns.len() }));
                 }
@@ -130,6 +132,9 @@ impl Server {
                 .get(source_name)
                 .filter(|source| session.caller.sees_topic(&source.topic));
             let source = source.ok_or_else(|| standard_sql::Error::undefined_table(&name.name))?;
+
+            // The owner is the user whose access to the schema registry applies when the source is read. An undeclared
+            // topic has no creator, so that is the session's user.
             let owner = if source.is_undeclared {
                 session.user.as_ref()
             } else {

@@ -264,6 +264,9 @@ impl Follower {
 
         for records in chunks() {
             let (topic, partition) = (&records[0].topic, records[0].partition.0 as usize);
+
+            // Headers count toward the memory budget of a row by their number. A record beyond it halts the topic's
+            // tables: `fail` clears their partitions, so the filter below leaves them out.
             let headers = |record: &ConsumerRecord| record.headers.len() * size_of::<client::RecordHeader>();
             if let Some(record) = records.iter().find(|record| self.budget.admit(headers(record)).is_err()) {
                 self.fail(
@@ -346,7 +349,9 @@ impl Follower {
             if names.is_empty() { Vec::new() } else { self.admin.describe_topics(&names).await? };
         let topics: HashMap<_, _> = described.iter().flatten().map(|topic| (&*topic.name, topic)).collect();
 
-        // A halted table is no longer followed. `self.live` is `None` in the live thread, and set in the loader.
+        // A halted table is no longer followed. `prepare_halt` makes its replicas count as new, so that they are
+        // checked again: the topic may lose what they still need. `self.live` is `None` in the live thread, and set in
+        // the loader.
         for table in self.tables.values_mut() {
             let halt = table.failure.clone().or_else(|| self.halts.reason(&table.source));
             table.prepare_halt(halt.as_deref(), self.live.is_none());
@@ -393,6 +398,8 @@ impl Follower {
 
         let assigned = self.consumer.assignment();
         self.consumer.assign(needed.keys().cloned())?;
+
+        // A partition that is being read is never moved forward, only back to an offset that a replica still needs.
         for (partition, offset) in needed {
             if !assigned.contains(&partition)
                 || self.consumer.position(&partition).await.map_or(true, |position| position.0 > offset)
@@ -401,6 +408,7 @@ impl Follower {
             }
         }
 
+        // A replica that the refresh has discarded must be replaced, which `wake` asks for.
         if self.held().any(|held| held.replica.is_closed()) {
             self.wake.notify_one();
         }
@@ -526,6 +534,9 @@ impl Table {
                 held.replica.store.apply(entries[*shard].drain(..))
             };
             held.memtable_bytes += growth;
+
+            // A read can require that a replica has reached an offset. Only views and the tables of standard SQL are
+            // read that way, and their topics have one partition.
             held.replica.set_offset(held.checkpoint.offsets[0]);
             growth
         };
@@ -573,6 +584,9 @@ impl Table {
 
         // One day is Kafka's default of `delete.retention.ms`.
         let mut tombstone_retention = 86_400_000;
+
+        // The actual retention matters only to a replica that has rows from before: that replica may have missed
+        // tombstones which have been compacted away since.
         if has_new && self.shards.values().any(|held| held.replica.store.size() > 0) {
             let configured = topics::config(admin, &topic.name, "delete.retention.ms").await;
             tombstone_retention =

@@ -207,6 +207,8 @@ impl<'a> Changelog<'a> {
             checkpoint_due_at: Instant::now() + CHECKPOINT_INTERVAL_MIN,
         };
 
+        // The schemas give sinks the types of the output's records. If they cannot be stored now, a later commit tries
+        // again.
         restored.store_schemas_if_due()?;
         restored.replay(consumer)?;
         let progress = restored.progress()?;
@@ -338,6 +340,8 @@ impl<'a> Changelog<'a> {
             transaction.commit().await.map_err(write_failed)
         })?;
 
+        // The checkpoint is taken only now, so that the file holds nothing of a transaction that may still abort. No
+        // row is updated during a checkpoint, so the longer one takes, the later the next is due.
         if is_checkpoint_due {
             let started_at = Instant::now();
             self.store.checkpoint(self.changelog.end).map_err(disk_failed)?;

@@ -62,6 +62,8 @@ impl Server {
         for (view, body) in views.materialized() {
             let watched = self.watch_view(view, &views);
             let committed = round.offsets.committed(&watched.group);
+
+            // A status from before the view's last RESUME is ignored, because no task has acted on that RESUME yet.
             let report = Report::of(&watched.group, committed).after_last_resume(view);
 
             // A halt is the reason why the supervisor does not run the view, such as a denied owner or a deleted
@@ -81,6 +83,8 @@ impl Server {
             };
             round.views.insert(subject(view), figures);
 
+            // `end_of_capture` gives a cause if the view reads a captured table whose connector was deleted. A missing
+            // input topic has a finding of its own.
             if let Some(cause) = self.end_of_capture(view)
                 && watched.part.reads.iter().all(|topic| !round.offsets.is_missing(topic))
             {

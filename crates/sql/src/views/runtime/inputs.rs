@@ -143,6 +143,8 @@ impl<'a> Inputs<'a> {
         };
         task.wait(inputs.check(accepts_gaps))?;
 
+        // Compaction removes a tombstone after `delete.retention.ms`. The retention is noted so that the view can stop
+        // if it may have missed a tombstone of a table.
         for table in task.feeds.iter().map(|feed| &feed.source).filter(|source| source.kind == Kind::Table) {
             let config = |name| task.wait(topics::config(&task.admin, &table.topic, name));
             if config("cleanup.policy")?.contains("compact") {
@@ -276,6 +278,7 @@ impl<'a> Inputs<'a> {
             self.fetched.clear();
         }
 
+        // A partition that is idle no longer holds the watermark back. One with unread records is never idle.
         for (partition, next) in self.positions.offsets() {
             if next < all_ends[&partition].0 {
                 self.active_at.insert(partition, self.checked_at);
@@ -346,6 +349,8 @@ impl<'a> Inputs<'a> {
                 records = self.take_fetched();
             }
 
+            // The check above runs only now and then. The consumer's metadata shows sooner that a topic was created
+            // again, and records of the new topic must not be applied.
             let replaced = self
                 .positions
                 .topics

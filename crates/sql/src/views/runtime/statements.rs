@@ -174,6 +174,8 @@ impl Execution<'_> {
             Statement::Drop { noun, names, if_exists, cascades } => {
                 let mut ids = BTreeSet::new();
                 for name in names {
+                    // This refuses DROP TABLE of a view, and of a topic or a source of ksqlDB's dialect, which would
+                    // otherwise be reported as missing.
                     if *noun == Noun::Table {
                         self.check_is_own_table(name).await?;
                     }
@@ -376,6 +378,9 @@ impl Execution<'_> {
             }
             Some(plan) => {
                 self.check_materializable(id, &plan, &planned.references.scanned).await?;
+
+                // The number of offsets that each input has lost so far is stored, so that a later replacement can
+                // tell whether more have been deleted since.
                 let deleted_offsets = self.deleted_offsets(&planned.references.scanned).await?;
                 let topic = match &replaced {
                     Some(view) => {

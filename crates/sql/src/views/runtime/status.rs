@@ -267,6 +267,9 @@ impl Server {
 
         // Inputs come first, because each view must read up to where its input views have written.
         let mut outputs = BTreeMap::new();
+
+        // `upstream` returns the view and all views that it reads, directly or not. A table of standard SQL has no
+        // task to wait for: its topic counts as a source of the views that read it.
         for view in views.upstream(views.get(id)?, |_| true) {
             if view.table().is_some() {
                 continue;

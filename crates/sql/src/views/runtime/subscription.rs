@@ -85,6 +85,8 @@ impl Server {
         let view =
             views.named(&name).filter(|view| view.own_topic().is_some() && session.sees_view(view, &views));
         let view = view.ok_or_else(|| ended("0A000", Subscribe::ONLY_STORED_ROWS.to_owned()))?.clone();
+
+        // The query was planned before the view was looked up here, so the view may have been replaced in between.
         let type_ids = results.type_ids.take().expect("standard SQL has them");
         if type_ids.len() != view.columns.len() {
             return Err(ended("40001", format!("another session has just replaced {name}")));
@@ -104,6 +106,9 @@ impl Server {
 
         let tenant = self.0.tenants.of_session(session).await;
         let slot = tenant.slot().await?;
+
+        // An exact scan fails if records are deleted before it reads them, so that the subscriber misses no change
+        // unnoticed.
         let scan = TopicScan::connect_exact(self, &tenant.quotas).await?;
         let ranges = self.snapshot_ranges(&view, &scan, session, &mut results.notes).await?;
 
@@ -335,6 +340,8 @@ impl Subscription {
 
         let (heads, rows): (Vec<_>, Vec<_>) =
             changes.into_iter().map(|change| ([change.timestamp, change.diff], change.row)).unzip();
+
+        // The rows pass through a batch, which gives their values the form that a query of the view returns.
         let rows = Vec::from_iter(Batch::of_view(&self.view.columns, &rows)?.rows()?);
         for (head, mut row) in heads.into_iter().zip(rows) {
             for (value, oid) in row.iter_mut().zip(&self.type_ids) {

@@ -129,6 +129,9 @@ impl Supervisor {
     /// whether this server takes part in the election, in which case the poll has waited already.
     async fn round(&mut self, server: &Server) -> Result<bool> {
         let views = server.views();
+
+        // The tasks of dropped views stop first. `clean_up` deletes what those views have left on this server, and
+        // finishes what another server has begun.
         self.running.retain(|(id, _), _| views.get(*id).is_ok());
         let is_check_due = self
             .checked
@@ -220,6 +223,8 @@ impl Supervisor {
             topics::ids(&server.0.admin, names.into_iter()).await?
         };
 
+        // `missed` says since when each view's topic had been missing at the previous check. `current` is the latest
+        // catalog, which may have changed during the requests above.
         let missed = std::mem::take(&mut self.missing_topics);
         let current = server.views();
         let mut halts = server.0.views.halts.lock();

@@ -193,7 +193,8 @@ impl Server {
         let ends = written?;
         drop(idle);
 
-        // The rows are committed, whatever becomes of this wait.
+        // Readers see the rows only once the transaction's markers are written. The rows are committed, whatever
+        // becomes of this wait.
         let _ = tokio::time::timeout(VISIBILITY_TIMEOUT, self.wait_for_markers(&topics, &ends)).await;
         Ok(ends)
     }

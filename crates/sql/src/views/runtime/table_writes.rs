@@ -171,6 +171,8 @@ impl Server {
             rows.read_end = Some(self.table_end(&table.topic).await?);
         }
 
+        // The limit of bytes applies to the whole transaction. `types` makes the header that gives sinks the types of
+        // a record, and is `None` until the table's schemas are stored.
         let earlier_bytes: usize = session.uncommitted_rows().map(|rows| rows.bytes).sum();
         let types = self.table_types(&view).await?;
         let mut warnings = Vec::new();

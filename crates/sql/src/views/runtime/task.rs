@@ -121,6 +121,7 @@ impl Task {
                 return;
             };
 
+            // A run that has lasted this long has worked for a while, so its failure starts the delays anew.
             if started_at.elapsed() > 2 * IDLE_COMMIT_INTERVAL {
                 delay = RETRY_DELAY_MIN;
             }
@@ -157,6 +158,9 @@ impl Task {
         }
 
         let (mut changelog, progress) = Changelog::restore(self)?;
+
+        // If the view's query has been replaced, `begin` empties the state and returns no progress. An empty state
+        // first gets the rows that exist without any record, such as that of an aggregate without keys.
         let progress = replacement::begin(self, &mut changelog, progress)?;
         let clock = progress.as_ref().map_or_else(now, |progress| progress.clock);
         let mut dataflow = Dataflow::new(&self.view, &self.body.plan, &self.feeds, clock)?;
@@ -276,6 +280,9 @@ impl Run<'_> {
     fn commit(&mut self) -> Result<()> {
         let positions = &self.inputs.positions;
         self.dataflow.advance_clock(&mut self.changelog, now())?;
+
+        // A table's tombstone is kept so that it outranks older records in other partitions. That ends `TOMBSTONE_MS`
+        // after the view has caught up with it.
         if self.changelog.is_checkpoint_due() {
             self.dataflow.forget_tombstones(&mut self.changelog, positions.current_at - TOMBSTONE_MS)?;
         }

@@ -141,6 +141,8 @@ impl Server {
         let Execution { changes, notices, .. } = execution;
 
         if !changes.is_empty() {
+            // COMMIT writes all changes of the transaction as one entry, so the entry with the changes so far is
+            // checked now.
             check_storable(&entry(session.changes().chain(&changes).cloned().collect()))?;
             let waits = matches!(&statement, Statement::Create(create) if create.waits);
             session.definitions.push(Definition { summary, changes, waits, rows: None });

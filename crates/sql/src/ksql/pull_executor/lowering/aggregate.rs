@@ -214,6 +214,8 @@ pub(super) fn run<'a>(
         WindowKind::Session { .. } => unreachable!("sessions have their own operator"),
     });
     let by = &compile_all(&aggregation.groups, input)?;
+
+    // `width` counts the values before the states in an entry: those of the group, and the window start.
     let functions = Arc::new(Functions {
         calls: aggregation.totals.0.iter().map(|used| (used.clone(), state_kind(used))).collect(),
         width: by.len() + 1,
@@ -228,6 +230,8 @@ pub(super) fn run<'a>(
         let mut partial = Partial { plan, calls: &functions.calls, by, windows, key, input, distinct };
         pipeline.run(&mut |row| partial.add(row))?;
         let states = partial.plan.finish()?;
+
+        // Evaluation errors are recorded per thread, so each thread hands its own to the query before it ends.
         context.resources.problems.collect();
         Ok(states)
     })?;
@@ -264,6 +268,8 @@ pub(super) fn run<'a>(
             }
             current = Some(next);
         }
+
+        // A tick fails if the query has been canceled.
         ticker.tick()?;
     }
 

@@ -93,10 +93,14 @@ pub(super) fn run<'a>(
     while let Some((key, entry)) = sorted.next_entry()? {
         let (key, mut values) = (&key[..key.len() - size_of::<i64>()], take_row(entry)?);
         let mut arguments = Row(values.split_off(by.len() + 1));
+
+        // Aggregates such as LATEST_BY_OFFSET take one more argument, which grows with each row of a group and so
+        // orders the rows.
         sequence_number += 1;
         arguments.0.extend(totals.needs_sequence_number().then_some(Value::Bigint(sequence_number)));
         let time = values.pop().and_then(|time| time.as_i64()).unwrap_or_default();
 
+        // `sessions` is empty only before the first row.
         if key != group_key || sessions.all.is_empty() {
             emit(&group, std::mem::take(&mut sessions))?;
             (group_key, group) = (key.to_vec(), Key::of(values));
@@ -105,6 +109,8 @@ pub(super) fn run<'a>(
         if sessions.size > context.memory {
             return Err(context.out_of_memory("The sessions of one group"));
         }
+
+        // A tick fails if the query has been canceled.
         ticker.tick()?;
     }
     emit(&group, sessions)

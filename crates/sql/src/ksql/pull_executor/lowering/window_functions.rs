@@ -69,6 +69,7 @@ pub(super) fn run<'a>(
             row.push(Value::Bigint(rank as i64));
             sink(&row)?;
         } else {
+            // The sort has the other half of this operator's memory.
             size += memory_size(&row);
             if size > context.memory / 2 {
                 return Err(
@@ -185,6 +186,8 @@ fn emit<'a>(
             })
         };
 
+        // The budget limits the memory and the time for one row's value. The outer error is an exceeded budget, and
+        // the inner one is that of `compute`.
         let value = context.resources.budget.run(compute)??;
         output.clone_from(row);
         output.push(value);

@@ -28,6 +28,8 @@ impl Execution<'_> {
     /// the catalog as a view without a query or inputs.
     pub(super) async fn create_table(&mut self, create: &CreateTable) -> Result<()> {
         let name = &create.name;
+
+        // `has_table` says that a source or a topic has this name. IF NOT EXISTS treats that as an existing table.
         let is_taken = self.views.named(name).is_some()
             || create.if_not_exists
                 && name.is_public()
