@@ -215,10 +215,14 @@ impl Running {
                 }
             }
             Ok(Some(reader)) => {
-                // An interleaved object has records that belong after the first record of the next object.
+                // An interleaved object has records that belong after the first record of the next object. That fails
+                // the task, unless `behavior.on.error` permits importing them out of order.
                 if reader.is_interleaved {
                     self.accept_disorder(&object)?;
                 }
+
+                // `sent` is the number of this object's records that were imported earlier. They are read again, but
+                // not sent.
                 let sent = self
                     .stored_offset(&object, Some(&reader.digest))
                     .and_then(|offset| offset.get("offset")?.as_u64())
@@ -259,6 +263,9 @@ impl Running {
             let record = match open.reader.next(&open.object) {
                 Ok(Some(record)) => record,
                 Ok(None) => {
+                    // `successor` is the partition's next object, and `distance` the number of offsets up to its
+                    // start. More records than that must repeat offsets. An interleaved object is exempt, because it
+                    // is known to reach past that start.
                     if !open.reader.is_interleaved
                         && open.object.successor.is_some_and(|next| open.read > next.distance)
                     {

@@ -193,7 +193,9 @@ impl Destination {
             checked.push((Upload { label: Some(origin.to_string()), ..upload }, is_new));
         }
 
-        // A sink of 1.0 has written objects without a marker.
+        // A marker is needed only if the sink cannot read labels, and only for the object with offset 0, which is the
+        // first that a recreated topic would overwrite. `release` is the release that created the connector: a sink of
+        // 1.0 has written objects without a marker.
         let mut needs_marker = is_unreadable && offsets.first() == Some(&0) && self.release >= Release::V1_1;
         for (upload, is_new) in checked {
             if is_new && self.has_conditional_writes {

@@ -529,6 +529,9 @@ impl Buffer for ObjectBuffer {
         object.body.add(entry, &self.separator);
         object.last = record.offset;
         object.offsets.push(record.offset);
+
+        // The object takes the schema of its first value that is not a tombstone. `prepare` projects later values to
+        // that schema.
         if object.schema.is_none() && !record.record.value.value.is_null() {
             let data = projected.as_ref().unwrap_or(&record.record.value);
             object.schema.clone_from(&data.schema);
@@ -559,6 +562,8 @@ impl Buffer for ObjectBuffer {
             // The origin names the log of the records. Without it, earlier objects can be neither checked nor deleted.
             let origin = destination.origin(&name, &object.offsets);
 
+            // A name in HDFS may include the last offset, so a repeated write need not overwrite the earlier file.
+            // `replace` stores this file, and deletes the files that begin within its offsets.
             if self.is_hdfs {
                 let names = Names { prefix: &prefix, extensions: &[&self.extension, self.other_extension] };
                 let offsets = object.first..=object.last;

@@ -25,6 +25,7 @@ pub(crate) async fn open(address: &Address, login: &Login) -> Result<Client> {
         config.password(password);
     }
 
+    // The server splits `options` at spaces, so the list of schemas must have none.
     let search_path =
         parameter("currentschema").map(|schema| format!("-c search_path={}", schema.replace(' ', "")));
     let options: Vec<_> = parameter("options").into_iter().chain(search_path.as_deref()).collect();

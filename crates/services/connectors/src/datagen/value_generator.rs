@@ -219,6 +219,8 @@ impl Shape {
             }
             (_, Choice::Range(low, high)) => {
                 let number = rng.between(*low, *high);
+
+                // `Kind::Bytes` stands for a decimal here, so it keeps its fraction like a float.
                 self.of_number(if matches!(self.kind, Kind::Float | Kind::Double | Kind::Bytes) {
                     number
                 } else {

@@ -273,7 +273,9 @@ impl IndexTask {
 
         let mut target =
             if omits_id { json!({"_index": index}) } else { json!({"_index": index, "_id": id}) };
-        // An external version keeps a record that is delivered again from replacing a later one.
+        // An external version keeps a record that is delivered again from replacing a later one. Only an id from the
+        // key is shared by several records, and the server accepts no external version for an update or in a data
+        // stream.
         if !ignores_key && !is_stream && !is_upsert(config) {
             let version = match config.string("external.version.header") {
                 "" => Some(record.offset),
@@ -306,6 +308,7 @@ impl IndexTask {
                 document::with_timestamp(document, fields, record.record.timestamp)
             )
         } else if is_upsert(config) {
+            // The server repeats the update up to this many times if another write changes the document meanwhile.
             target["retry_on_conflict"] = 5.into();
             format!("{{\"update\":{target}}}\n{{\"doc\":{document},\"doc_as_upsert\":true}}\n")
         } else {
@@ -412,6 +415,9 @@ impl IndexTask {
                     }
                 }
             }
+
+            // The record is reported as done whether it was written, skipped or rejected. That progress ends a series
+            // of failed attempts.
             self.context.written(record);
             self.failures = 0;
         }

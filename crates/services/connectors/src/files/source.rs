@@ -166,7 +166,8 @@ impl SourceTask for FileSourceTask {
         if self.listed.is_none_or(|at| at.elapsed() >= WAIT) {
             self.scan_directory()?;
             // The offsets of a poll that fails are not stored. So if a new file cannot be opened, this poll only
-            // stores that the file is followed, and the next poll fails.
+            // stores that the file is followed, and the next poll fails. Only the first `OPEN_MAX` files are tried,
+            // because the others are not kept open.
             if self
                 .tails
                 .iter_mut()
@@ -257,6 +258,9 @@ impl FileSourceTask {
 
         let mut new: Vec<_> = found.into_values().filter(|(_, _, named)| *named || is_first).collect();
         new.sort_by_cached_key(|(path, metadata, _)| (metadata.modified().ok(), path.clone()));
+
+        // `begin_all` resumes each file at its stored offset. Of the files whose names do not match, it starts only
+        // rotated ones with unread records. `continued` names the stored offsets that still fit a file.
         let started = rotation::begin_all(configured_path, &new, &self.context, format)?;
         self.tails.extend(started.tails);
         if is_first {
@@ -343,6 +347,8 @@ impl FileSourceTask {
             has_read = true;
         }
 
+        // The offset is a position in the file, so only the last record needs it. If all records were rejected, it is
+        // stored on its own, so that they are not read again.
         if let Some(last) = records.last_mut() {
             last.source_offset = Some(tail.offset());
         } else if has_read {

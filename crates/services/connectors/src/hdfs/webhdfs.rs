@@ -127,6 +127,9 @@ impl WriteOnlyStore for WebHdfs {
             &[("op", "CREATE"), ("overwrite", "true"), ("noredirect", "true")],
         ))
         .await?;
+
+        // The location must keep the configured scheme, so that the bytes of an HTTPS connection are not sent
+        // unencrypted.
         let location = created["Location"]
             .as_str()
             .and_then(|url| Url::parse(url).ok())

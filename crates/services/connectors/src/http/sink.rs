@@ -360,6 +360,8 @@ impl SinkTask for HttpSinkTask {
             rest = others;
         }
 
+        // The whole `put` is done and will not be repeated. Offsets that arrive again later, as after a rewind, must
+        // be sent again.
         self.accepted.clear();
         Ok(())
     }
@@ -482,6 +484,8 @@ impl HttpSinkTask {
         let body = self.body(records)?;
         let url = self.url_of(first);
         let http = self.http.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+
+        // The URL may contain the record's key or topic, so an invalid URL is the fault of the records.
         if let Err(error) = url.and_then(|url| http.retarget(&url)) {
             return Ok(Outcome::Refused(error));
         }

@@ -105,6 +105,8 @@ impl IdColumns {
             ));
         }
 
+        // A delete finds its rows by equality, for which Iceberg allows only primitive columns that are not
+        // floating-point.
         let fields = layout.schema.as_struct().fields();
         let index = |name: &String| {
             let is_comparable = |index: &usize| {

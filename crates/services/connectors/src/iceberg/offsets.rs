@@ -114,7 +114,8 @@ impl Offsets {
             serde_json::from_value(stored["offsets"].clone()).map_err(|_| malformed_property(&property))?;
 
         // The snapshot that the offsets describe is missing from the lineage either because it has expired, or because
-        // the table was rolled back.
+        // the table was rolled back. It has expired if it is older than the oldest snapshot left. Offsets without a
+        // sequence number count as expired too, because `None` is less than any `Some`.
         let oldest = history.lineage().last().map_or(0, |oldest| oldest.sequence);
         let has_expired = stored["sequence"].as_i64() < Some(oldest);
         let is_rolled_back = !has_expired && !history.lineage().any(|link| stored["snapshot"] == link.id);
@@ -240,6 +241,8 @@ impl Offsets {
             }
         };
 
+        // `lost` names the partitions whose offsets the rollback has changed, or may have. The user must cover them
+        // all, or the records that the table has lost would not be read again.
         if let Some(missing) =
             self.lost().into_iter().find(|key| self.is_rolled_back && !changed.contains_key(*key))
         {

@@ -86,6 +86,9 @@ impl Converter<'_> {
             }
             (Kind::String, Value::Bytes(bytes)) => std::str::from_utf8(bytes).ok().map(Value::from),
             (Kind::String, Value::Decimal(number)) => Some(number.to_plain_string().into()),
+
+            // `time_of_day` formats a time as `23:59:59.5`, because since 1.2 new tables store times in string
+            // columns.
             (Kind::String, _)
                 if self.release >= Release::V1_2
                     && let Some(time) = time_of_day(value, source) =>
@@ -103,6 +106,9 @@ impl Converter<'_> {
                 decimal(value).map(|number| digits.fit(&number)).transpose()?.map(Value::from)
             }
             (Kind::Bytes, _) => binary(value, iceberg_type()),
+
+            // `infinity` recognizes a captured date or timestamp that is infinite, and gives the value that DuckDB
+            // reads as that infinity.
             (Kind::Int32 | Kind::Int64, _)
                 if self.release >= Release::V1_1
                     && let Some(infinite) = source.and_then(|source| infinity(value, source, column)) =>

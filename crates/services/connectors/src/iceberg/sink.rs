@@ -403,7 +403,8 @@ impl IcebergTask {
             None => record,
         };
 
-        // A tombstone cannot be routed, but a delete just before it has already removed the row.
+        // A tombstone has no value with the route field, so it cannot be routed. It is skipped if the partition's
+        // previous record was a delete with the same key, which has already removed the row.
         if self.route_field.is_some() {
             let previous = self.last_deletes.remove(&record.origin);
             if value.is_null() && previous.is_some_and(|(_, key)| key == record.record.key.value) {

@@ -100,6 +100,9 @@ impl Table {
         Offsets::read(&loaded, &connector)?.check()?;
 
         let layout = Layout::of(&loaded.metadata)?;
+
+        // The default partitioning applies only to tables that the sink creates, so the user is told that it has no
+        // effect here. Connectors that were created before 1.2 do not get this warning.
         let is_partitioned = !layout.spec.fields().is_empty();
         if !is_partitioned
             && config.created_by() >= Release::V1_2
@@ -287,7 +290,8 @@ impl Table {
         let before = std::mem::replace(&mut self.loaded, loaded);
         let has_changed = |name: &str| before.metadata[name] != self.loaded.metadata[name];
         // The staged files are those that an attempt to commit has stored. They are dropped if they may be outdated:
-        // another commit may have put an id into a partition for which no delete is staged.
+        // another commit may have put an id into a partition for which no delete is staged. That cannot happen if
+        // `can_stage_early` holds, because rows are then deleted by position, or an id determines its partition.
         if has_changed("partition-specs") || has_changed("current-snapshot-id") && !self.can_stage_early() {
             self.unstage();
         }
@@ -315,6 +319,8 @@ impl Table {
             self.mark_written(partition, written.next);
         }
 
+        // The waiting rows were converted for the old layout, so the new one is adopted only when none wait. The id
+        // columns are then derived again from a changed schema.
         let layout = Layout::of(&self.loaded.metadata)?;
         if self.waiting.is_empty() {
             self.id_columns.take_if(|_| layout.definition != self.layout.definition);
@@ -387,6 +393,8 @@ impl Table {
             }
         }
 
+        // Without evolution, such a record would become a row of nulls, so it is refused instead of only being
+        // reported.
         if let (Some(name), Ok(Value::Struct(row)), false) = (&unmatched, &row, self.evolves)
             && row.values().iter().all(Value::is_null)
         {
@@ -446,6 +454,9 @@ impl Table {
             columns.has_other_keys = Offsets::read(&self.loaded, &self.connector)?.has_other_keys.into();
             self.id_columns = Some(columns);
         }
+
+        // Without `cdc-field`, a delete that has a value is one that `_cdc.op` marks. Such a delete comes from change
+        // capture too, so its key gets the same check.
         if let Some(columns) = &self.id_columns
             && !self.is_cdc
             && row.is_none()
@@ -460,6 +471,9 @@ impl Table {
             .map(|columns| columns.id(record, row.as_ref(), &mut self.converter()))
             .transpose()?;
         let unchanged = self.unchanged_columns(&unchanged)?;
+
+        // A change with an id also takes memory in the hash sets of its commit, which counts towards the buffer's
+        // size.
         let overhead = if id.is_some() { waiting::UPSERT_OVERHEAD_BYTES } else { 0 };
         let id = Value::from(id);
         let row = Value::from(row);
@@ -483,6 +497,9 @@ impl Table {
             None => self.waiting.entry(origin.clone()).or_default(),
         };
         waiting.changes.push(change);
+
+        // Once there are enough rows, `move_to_array` packs them into an Arrow batch. That is possible only for rows
+        // that are never looked at singly again, to find their id or their partition.
         if operation == Operation::Append && self.layout.spec.fields().is_empty() {
             waiting.move_to_array(&self.layout.arrow)?;
         }

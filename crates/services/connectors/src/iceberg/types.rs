@@ -204,6 +204,7 @@ impl Evolution<'_> {
     /// Returns the Iceberg type of a new column for this schema. `release` is the release that created the connector,
     /// whose choice of types the connector keeps.
     fn of_schema(&mut self, schema: &Schema) -> Option<Json> {
+        // `in_lake` turns a decimal of more than 38 digits, which Iceberg lacks, into text.
         let declared = ColumnType::of(schema);
         let column = if self.release >= Release::V1_1 { declared.in_lake() } else { declared };
         let name = match column {
@@ -304,6 +305,9 @@ impl Evolution<'_> {
         let inner = schema.map(|schema| &schema.kind);
         match (kind.as_str().or(kind["type"].as_str()), value) {
             (Some("int"), Value::Int64(number)) if i32::try_from(*number).is_err() => *kind = "long".into(),
+
+            // Iceberg lets a decimal's precision grow, but not its scale, so a value that does not fit gets the
+            // largest precision.
             (Some(name), _) if name.starts_with("decimal(") => {
                 if let ColumnType::Decimal { precision, scale } = ColumnType::of(&self::schema(kind))
                     && let Ok(number) = value.to_string().parse()

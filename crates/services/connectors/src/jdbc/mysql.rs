@@ -80,6 +80,9 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// if the server has no time zone tables.
 pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Result<MySql> {
     let parameter = |name: &str| address.parameters.get(name).map(String::as_str);
+
+    // These statements follow those of the URL, so that they prevail. The strict mode makes the server refuse a value
+    // that it would otherwise truncate.
     let mut session = super::url_parameters::session_statements(address);
     session.extend(
         [
@@ -93,6 +96,9 @@ pub(crate) async fn connect(address: &Address, login: &Login, zone: Zone) -> Res
     let mut last_error = Error::config("no host is named");
     for (host, port) in &address.hosts {
         let port = port.unwrap_or(3306);
+
+        // Without `prefer_socket(false)`, the driver would switch to a local server's Unix socket. With
+        // `client_found_rows`, an UPDATE counts the rows that it matches, even if they do not change.
         let options = OptsBuilder::default()
             .ip_or_hostname(host)
             .tcp_port(port)
@@ -298,6 +304,8 @@ impl Database for MySql {
 
             let fields = columns.iter().zip(&kinds).map(|(column, kind)| {
                 let schema = kind.schema(&query.reading);
+
+                // A NOT NULL column is optional nevertheless if a date such as 0000-00-00 in it is read as null.
                 let required = column.flags().contains(ColumnFlags::NOT_NULL_FLAG)
                     && !(zero_dates == ZeroDates::ConvertToNull
                         && matches!(kind, ColumnType::Date | ColumnType::Timestamp));
@@ -507,6 +515,7 @@ async fn write_in_zone(
     };
     let parameters = |row: &[Value]| row.iter().zip(&changes.columns).map(convert).collect::<Vec<_>>();
 
+    // The sink's batches put deletes and rows into separate `Changes`, so this order never reorders records.
     if !changes.deletes.is_empty() {
         let rows = changes.deletes.iter().map(|row| Params::Positional(parameters(row)));
         conn.exec_batch(changes.delete_row(), rows).await?;
@@ -525,6 +534,9 @@ async fn write_in_zone(
 
     let width = changes.columns.len();
     let placeholders = format!("({})", vec!["?"; width].join(","));
+
+    // Rows are inserted many at a time. Each value is a parameter, so the limit on parameters bounds the rows of a
+    // statement.
     let rows_max = (PARAMETERS_MAX / width.max(1)).clamp(1, ROWS_MAX);
     let mut rows = changes.rows.iter().peekable();
     while rows.peek().is_some() {

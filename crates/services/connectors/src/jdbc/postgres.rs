@@ -142,7 +142,8 @@ impl Database for PostgreSql {
         let described = self.client.prepare(&query.sql).await.map_err(|error| failed(&what, &error))?;
         let required = self.required(&described).await.map_err(|error| failed(&what, &error))?;
 
-        // Outer joins and grouping sets produce nulls in NOT NULL columns, and the server does not say in which.
+        // Outer joins and grouping sets produce nulls in NOT NULL columns, and the server does not say in which. So
+        // all columns of a custom query are optional if it has one of their keywords.
         let sql = query.sql.to_ascii_lowercase();
         let adds_nulls = query.name.is_none()
             && sql
@@ -164,6 +165,8 @@ impl Database for PostgreSql {
         let names: Vec<_> = described.columns().iter().map(tokio_postgres::Column::name).collect();
         let timestamp_columns = column_indexes(&query.timestamp_columns, &names)?;
 
+        // The simple query protocol returns every value as text, whereas the prepared statement would return binary
+        // formats.
         let rows = self.client.simple_query_raw(&query.sql).await.map_err(|error| failed(&what, &error))?;
         let (mut sender, batches) = RowSender::new(query.batch);
         tokio::spawn(async move {
@@ -268,6 +271,7 @@ impl PostgreSql {
     /// Writes the deletes and then the rows of one table. `unnested` gives the SQL that turns the array parameters
     /// into rows with the columns `c0`, `c1` and so on, of which the first `changes.keys` are the key.
     async fn write_table(&mut self, changes: &Changes, task: &SinkTaskContext) -> Result<()> {
+        // The sink's batches put deletes and rows into separate `Changes`, so this order never reorders records.
         if !changes.deletes.is_empty() {
             let (source, selected) = unnested(changes, changes.keys);
             let keys = conditions(changes);

@@ -223,6 +223,7 @@ impl SourceTask for CheckpointTask {
             }
         }
 
+        // An interval that is too long to add to the clock stands for "never".
         for (interval, due) in self.schedules.iter_mut().flatten().filter(|(_, due)| *due <= now) {
             *due = now.checked_add(*interval).unwrap_or(now + Duration::from_secs(u32::MAX.into()));
         }
@@ -262,6 +263,8 @@ impl Checkpointer {
         // warning.
         self.syncs.catch_up().await.or_else(|error| offset_syncs::tolerate(error, self.config.warnings()))?;
         for group in followed {
+            // Offsets are committed only for a group without members on the target, because the broker refuses an
+            // outside commit for an active group.
             let checkpoints = self.translate_group(&group, &partitions, syncs && !has_members(&group)).await;
             let checkpoints = checkpoints.map_err(|error| error.within(format!("group {group}")))?;
             all.extend(checkpoints.into_iter().map(|(copy, checkpoint)| ((group.clone(), copy), checkpoint)));

@@ -88,6 +88,9 @@ async fn sync_topics(
 
     // `true` includes internal topics.
     let existing: BTreeSet<_> = target.list_topics(true).await?.into_iter().collect();
+
+    // The default factor is 2, which a cluster of one broker cannot provide. A factor that the user has set is left as
+    // it is.
     let mut replicas = i16::try_from(config.int("replication.factor")).unwrap_or(i16::MAX);
     if !config.originals().contains_key("replication.factor")
         && target.describe_cluster().await?.brokers.len() == 1
@@ -139,6 +142,9 @@ async fn sync_topics(
             Ok(()) => {
                 copied.insert(topic.clone(), *partitions);
             }
+
+            // An internal topic with Connect's schemas only accompanies the user's topics, so a lasting failure to
+            // copy it does not stop the others.
             Err(error) if topic.contains(CONNECT_SCHEMAS_PREFIX) && !error.is_retriable() => {
                 tracing::warn!(%error, "{topic} is not copied, so sinks in this cluster will miss its schemas");
             }

@@ -370,6 +370,8 @@ impl SourceTask for MirrorTask {
                 None => {}
             }
 
+            // From here on, `next` is `None` for an offset without a topic id, such as one that a user has set. The
+            // task did not store that offset, so it proves nothing about earlier copies.
             let next = next.filter(|_| stored_identity.is_some());
             let copy_identity = stored.get(COPY_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
             let number = |field: &str| stored.get(field)?.as_i64();
@@ -410,6 +412,9 @@ impl SourceTask for MirrorTask {
 
         self.warnings = config.warnings().clone();
         self.has_reset_policy = !is_strict;
+
+        // The offset syncs tell the checkpoint connector which offset each record has in the copy. A preview copies
+        // nothing, so it writes none.
         if config.boolean("emit.offset-syncs.enabled") && !context.is_preview() {
             self.start_syncs(config).await?;
         }

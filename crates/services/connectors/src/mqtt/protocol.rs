@@ -194,6 +194,8 @@ impl Session {
             // Brokers must accept ids of up to 23 letters and digits.
             _ => format!("ottla{:016x}", uuid::Uuid::new_v4().as_u64_pair().1),
         };
+
+        // MQTT 3.1.1 allows a password only together with a user name.
         let user = config.optional("mqtt.username").filter(|user| !user.is_empty());
         let password = user.and(config.optional("mqtt.password"));
         let is_clean = match role {

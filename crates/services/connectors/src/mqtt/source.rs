@@ -197,12 +197,14 @@ impl MqttTask {
             session.acknowledge(&ids).await?;
         }
 
+        // While acknowledgements are pending, the wait is short, so that the next poll sends them soon.
         let mut messages =
             session.receive(if self.unacknowledged.is_empty() { IDLE_WAIT } else { ACK_WAIT }).await?;
 
         let ids: Vec<_> = messages.iter().filter_map(|message| message.id).collect();
         // A session keeps the subscriptions of an earlier configuration, so messages that match no current filter are
-        // dropped. They are acknowledged nevertheless.
+        // dropped. So is a retained message that repeats the last one of its topic, which `is_new` detects. All are
+        // acknowledged nevertheless.
         messages.retain(|message| {
             self.config.list("mqtt.topics").iter().any(|filter| matches(filter, &message.topic))
                 && self.is_new(message)

@@ -146,6 +146,8 @@ async fn restore_labels(connection: &mut Connection, table: &str, column: &mut C
                 .pop(),
         };
 
+        // `agrees` accepts the server's text only if it is the catalog's label, or explains how the catalog has
+        // garbled that label.
         let is_hidden = |letter| letter == char::REPLACEMENT_CHARACTER || letter > '\u{ffff}';
         let agrees = |exact: &String| {
             exact == label || exact.contains(is_hidden) && exact.replace(is_hidden, "?").starts_with(&**label)
@@ -196,6 +198,8 @@ pub(super) async fn add_key(
         parts => parts?,
     };
 
+    // The server lists the primary key first, or else the unique key that stands in for it, so only the first key is a
+    // candidate.
     let first: Vec<_> = parts.iter().take_while(|part| text(part, 2) == text(&parts[0], 2)).collect();
     // By index, SHOW KEYS has Non_unique (1), Key_name (2), Column_name (4), Sub_part (7), Null (9) and Index_type (10).
     let is_unique_whole_column = |part: &&TextRow| {
@@ -204,6 +208,9 @@ pub(super) async fn add_key(
             && text(part, 9).is_empty()
             && !text(part, 4).is_empty()
     };
+
+    // MariaDB keeps a long unique key as a hash in a hidden column, and such a key does not stand in for a primary
+    // key.
     let is_hash = |part: &&TextRow| connection.is_mariadb && text(part, 10) == "HASH";
     let is_known = |part: &&TextRow| columns.iter().any(|column| column.name == text(part, 4));
     if first.iter().all(|part| {

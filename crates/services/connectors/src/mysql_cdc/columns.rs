@@ -169,6 +169,9 @@ impl Column {
         let text = |bytes| std::str::from_utf8(bytes).map_err(|_| invalid());
         Ok(match (&self.kind, cell) {
             (_, Cell::Null) => Value::Null,
+
+            // `InvalidDates::Lossy` gives this error too. The caller then substitutes a value, and reports that as a
+            // loss.
             (_, Cell::InvalidDate) if modes.invalid_dates != InvalidDates::Replaced => {
                 return Err(Error::data(
                     "a date such as 0000-00-00 has no value (database.zeroDateTimeBehavior=CONVERT_TO_NULL accepts that)",
@@ -209,9 +212,13 @@ impl Column {
                 decimal(text(digits)?, *scale, modes).ok_or_else(invalid)?
             }
             (Type::Bit(1), Cell::Bytes(bits) | Cell::Text(bits)) => bits.iter().any(|byte| *byte != 0).into(),
+
+            // MySQL has the most significant byte first, and Debezium's bits have it last.
             (Type::Bit(_), Cell::Bytes(bits) | Cell::Text(bits)) => {
                 bits.iter().rev().copied().collect::<Vec<u8>>().into()
             }
+
+            // `padded` restores the zeros that the binlog omits at the end of a fixed-length value.
             (Type::Binary(length), Cell::Bytes(bytes) | Cell::Text(bytes)) => match modes.binary {
                 Some(encoding) => encoding.encode(&padded(bytes, *length)).into(),
                 None => padded(bytes, *length).into(),

@@ -180,7 +180,8 @@ impl Settings {
                 "disabled" | "disable" => None,
                 "verify_identity" | "verify-full" => Some(tls::with_stores(stores)?),
 
-                // An empty identification algorithm checks the certificate, but not the host name.
+                // A key store or trust store makes even the modes `preferred` and `required` verify the server. An
+                // empty identification algorithm checks the certificate, but not the host name.
                 mode if mode.starts_with("verify") || !stores.is_empty() => {
                     stores.insert("ssl.endpoint.identification.algorithm".to_owned(), String::new());
                     Some(tls::with_stores(stores)?)

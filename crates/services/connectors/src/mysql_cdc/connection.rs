@@ -121,6 +121,8 @@ impl Connection {
             Greeting::read(&greeting).ok_or_else(malformed)?;
         self.is_mariadb = version.contains("MariaDB");
 
+        // `trust` is `None` if the connection stays unencrypted: TLS is disabled, or it is only preferred and the
+        // server does not offer it.
         let trust = settings
             .tls
             .as_ref()

@@ -245,7 +245,8 @@ impl SchemaChange {
         };
 
         match ddl {
-            // IF NOT EXISTS is logged even if it has no effect.
+            // IF NOT EXISTS is logged even if it has no effect. A table whose name differs only in letter case may be
+            // the same table on this server, so the new name then gets an unknown definition.
             Ddl::CreateDatabase { name, if_absent: true, .. } if definitions.charsets.contains_key(name) => {}
             Ddl::CreateTable { name, if_absent: true, .. }
                 if definitions.tables.keys().any(|other| is_same_table(other, name)) =>
@@ -253,6 +254,8 @@ impl SchemaChange {
                 definitions.tables.entry(name.clone()).or_default();
             }
             Ddl::CreateDatabase { name, changes, if_absent } => {
+                // Without IF NOT EXISTS the database is certainly new, so any tables that are remembered for it are
+                // outdated.
                 definitions.tables.retain(|(database, _), _| *if_absent || database != name);
                 let charset = default_charset(changes).or(self.server_charset.as_ref());
                 definitions.charsets.extend(charset.map(|charset| (name.clone(), charset.clone())));

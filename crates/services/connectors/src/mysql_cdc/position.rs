@@ -51,7 +51,9 @@ impl Position {
         };
         let at = Coordinates { file: file.into(), offset: pos };
 
-        // A field that does not begin with these coordinates belongs to a position from before an edit.
+        // The fields `last_event` and `tables` begin with the coordinates at which they were stored. If those differ
+        // from `at`, a user has edited the offset, and the fields that describe the former position are ignored,
+        // including its GTIDs.
         let here = |name: &str| string(name)?.strip_prefix(&format!("{at}:"));
         let is_edited = string("last_event").is_some() && here("last_event").is_none();
 

@@ -164,6 +164,8 @@ impl Repairs {
         }
 
         if self.is_check_due() {
+            // `is_active` is false if tables are not watched and no repair is requested, in which case the catalog
+            // need not be read.
             if watch.lock().is_active() {
                 let mut connection = Connection::open(settings).await?;
                 observe(&mut connection, settings, context).await?;
@@ -187,6 +189,8 @@ impl Repairs {
             let begun =
                 Snapshot::for_repair(&table, committed.clone(), settings.clone(), context.clone()).await;
             let mut watch = watch.lock();
+
+            // `set_waiting` lets `ottla status` report a repair that cannot begin for a long time.
             watch.set_waiting(matches!(begun, Ok(None)));
 
             // `Ok(None)` means that a streamed transaction may not be visible yet, so the repair is tried again after
@@ -237,6 +241,9 @@ pub(super) async fn observe(
         let Some(shape) = shapes.get_mut(&(text(&row, 0).to_owned(), text(&row, 1).to_owned())) else {
             continue;
         };
+
+        // `kind` is compared between checks to notice a change of type. The types that all give a record the same text
+        // share one name, so that a change among them does not count.
         let kind = match text(&row, 3) {
             "varchar" | "tinytext" | "mediumtext" | "longtext" | "enum" | "set" => "text",
             // Only some servers show the width of an integer.

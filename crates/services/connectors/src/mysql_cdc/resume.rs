@@ -76,6 +76,8 @@ async fn by_coordinates(
         }
     }
 
+    // The full search reads the file from its start up to `at`. That shows whether an event still ends there, and
+    // which GTIDs precede it.
     let found = identify(at, connection, server, settings).await?;
     if found.at != *at || stored.last_event.is_some_and(|last| found.last_event != Some(last)) {
         return Ok(Resumption::Gap(format!(
@@ -191,6 +193,8 @@ async fn by_gtids(
 
         let gtid = event.as_ref().and_then(Gtid::of);
         if let Some(gtid) = gtid.as_ref().filter(|gtid| captured.contains(gtid, &seen)) {
+            // MariaDB's GTIDs only count within a domain. If this server has used such a number for a transaction of
+            // its own, that transaction looks captured although it may not be.
             if own_id.is_some_and(|id| seen.has_forked_on(id, gtid)) {
                 return gap(&format!(
                     "it has a transaction of its own before {gtid}, in the same domain, which may not have been captured"

@@ -96,6 +96,8 @@ impl PendingDdl {
         // Pending DDL is what the binlog has after the stream's position. `keeps` is true if none of it may change the
         // table, so that the catalog's definition holds here too.
         if self.keeps(name, &current) {
+            // If the catalog's definition fits the row, a complete stored one that differs from it means that some DDL
+            // was not logged. A stored one without types comes from an older format, and is simply replaced.
             return match (stored, fits(&current)) {
                 (Some(stored), true) if stored.has_types() => Err(unlogged()),
                 (_, true) => Ok(current.into()),
@@ -163,6 +165,9 @@ pub(super) async fn complete(history: &mut History, position: &Position, setting
 
     let definitions = history.edit();
     definitions.filters.clone_from(&settings.filters);
+
+    // The catalog's definition counts only if no statement after `position` may have changed the table. Otherwise the
+    // history keeps what it had, or marks the table as unknown.
     for (name, current) in found {
         let current = current.filter(|current| pending.keeps(&name, current)).map(Arc::new);
         let entry = definitions.tables.entry(name).or_default();

@@ -66,6 +66,8 @@ pub(super) async fn missing_statements(config: Config) -> Result<Vec<String>> {
     if !has_roles && !can_read(&grants, sees_tables, &settings) {
         missing.push("SELECT");
     }
+
+    // The snapshot's brief lock needs one of these two privileges. MariaDB tells a snapshot's position without a lock.
     if !connection.is_mariadb && settings.lock_timeout.is_some() && !has("RELOAD") && !has("LOCK TABLES") {
         missing.push("RELOAD");
     }

@@ -138,6 +138,9 @@ impl Snapshot {
             None => {
                 // Without a lock, the position is read first. Changes after it may then be in both the snapshot and the stream.
                 let position = Position::newest(&mut connection).await?;
+
+                // A transaction is in the binlog before it is visible, so the snapshot waits for those before the
+                // position.
                 tokio::time::sleep(COMMIT_WAIT).await;
                 connection.query(BEGIN).await?;
                 position
@@ -153,11 +156,14 @@ impl Snapshot {
             tracing::warn!("no existing table matches the include and exclude lists");
         }
 
-        // The metadata lock of each read blocks DDL until the snapshot ends.
+        // The metadata lock of each read blocks DDL until the snapshot ends. With `SnapshotMode::Never`, no rows are
+        // read that DDL could disturb.
         for table in tables.iter().filter(|_| settings.snapshot != SnapshotMode::Never) {
             connection.query(&format!("SELECT 1 FROM {} LIMIT 1", path(table))).await?;
         }
 
+        // `identify` adds the GTIDs and the fingerprint of the last event, by which a restart recognizes the position.
+        // A preview never resumes, so it needs neither.
         let mut position = if context.is_preview() {
             Position { at, ..Position::default() }
         } else {
@@ -367,6 +373,9 @@ impl Snapshot {
         {
             return Ok(());
         }
+
+        // The settings may limit the initial snapshot to some tables. A request names its tables itself, so that limit
+        // does not apply to it.
         let scope = &self.settings.selection.snapshot;
         if self.request.is_none() && !scope.takes(database, name) {
             return Ok(());

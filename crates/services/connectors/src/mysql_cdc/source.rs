@@ -100,6 +100,9 @@ impl Running {
     /// Connects, and returns the phase to continue in: the stream if the position can be resumed, or else a snapshot.
     async fn connect(&mut self) -> Result<Phase> {
         let (settings, context) = (self.settings.clone(), self.context.clone());
+
+        // `resume` is the stored position, which exists only after the snapshot. So a connector that only takes a
+        // snapshot has nothing left to do.
         if self.resume.is_some() && (settings.snapshot == SnapshotMode::InitialOnly || context.is_preview()) {
             return Ok(Phase::Finished);
         }
@@ -117,6 +120,8 @@ impl Running {
         if let Some(position) = &self.resume {
             match Box::pin(resume(position, &mut connection, &server, &settings)).await? {
                 Resumption::At(mut position) => {
+                    // If the binlog has no column names, the definitions that the position lacks are added from the
+                    // catalog.
                     if !server.logs_column_names {
                         position.complete_history(&settings).await?;
                     }
@@ -138,7 +143,9 @@ impl Running {
         }
 
         if !context.is_preview() && settings.selection.watch.lock().is_active() {
-            // The catalog is observed before the snapshot, so that a change during the snapshot is noticed.
+            // The table watch tracks the topics that differ from their tables. The catalog is observed before the
+            // snapshot, so that a change during the snapshot is noticed. `expect_snapshot` drops the divergences that
+            // sending all rows will end.
             repairs::observe(&mut connection, &settings, &context).await?;
             settings.selection.watch.lock().expect_snapshot();
         }
@@ -178,6 +185,9 @@ impl Running {
 
             // Changed include or exclude lists are stored once streaming begins, in a poll of their own.
             Phase::Stream(_) if let Some(change) = self.list_change.take() => change.store(&self.context),
+
+            // After the start and after DDL, `check_tables` reports the entries of the include list that match no
+            // table. That only informs the user, so an error does not fail the task.
             Phase::Stream(stream)
                 if stream.may_have_other_tables
                     && self.tables_checked_at.elapsed() >= TABLE_CHECK_INTERVAL =>

@@ -114,7 +114,8 @@ impl Stream {
         context: SourceTaskContext,
     ) -> Result<Self> {
         // `begin_streaming` tells the table watch, which tracks the topics that differ from their tables, that any
-        // snapshot has ended.
+        // snapshot has ended. A topic that had records before that snapshot is marked for a repair, because it may
+        // still hold rows that its table has lost.
         settings.selection.begin_streaming(&context);
         let charsets = catalog::charsets(&mut connection).await?;
         Ok(Self {
@@ -425,6 +426,9 @@ impl Stream {
             // The start or rollback of MariaDB's two-phase ALTER changes no table.
             event::QUERY | event::COMPRESSED_QUERY if self.binlog.in_uncommitted_alter => self.commit()?,
             event::QUERY | event::COMPRESSED_QUERY | event::EXECUTE_LOAD_QUERY => self.query(header).await?,
+
+            // A transaction without a GTID cannot be named in a set of GTIDs, so the position's set would be
+            // incomplete and is dropped.
             event::ANONYMOUS_GTID => (self.origin.gtid, self.committed.gtids) = (None, None),
             _ if header.begins_group() => {
                 self.origin.gtid =
@@ -432,7 +436,9 @@ impl Stream {
                 // MariaDB's GTID event takes the place of BEGIN, unless it is marked as standalone.
                 self.in_transaction = header.group_flags().is_some_and(|flags| flags & 1 == 0);
             }
-            // The offset moves to a new file at its first event that has a fingerprint.
+            // These events begin a new binlog file. No transaction spans two files, so one that is still open was
+            // never committed. Otherwise the offset moves to the new file here, at its first event that has a
+            // fingerprint.
             event::PREVIOUS_GTIDS | event::MARIADB_GTID_LIST if self.in_transaction => {
                 self.roll_back(None)?
             }
@@ -537,6 +543,9 @@ impl Stream {
             }
             _ => return Ok(()),
         };
+
+        // `leaves_out_changes` holds for a table that has lost its primary key while its topic is compacted by that
+        // key, and so cannot take records without one. The call also marks the table for a repair.
         if self.gtid_filter.skips(self.open.gtid.as_ref())
             || self.settings.selection.leaves_out_changes(&mapped.table.layout)
         {
@@ -559,6 +568,9 @@ impl Stream {
                 is_present.then(|| read_row(&mut body, &mapped.encodings).ok_or_else(malformed)).transpose()
             };
             let (old, new) = (image(has_before)?, image(has_after)?);
+
+            // With `skip.messages.without.change`, an update is left out if it has changed no captured column.
+            // `origin.row` is the row's index in the event, so it still advances.
             if let (Some(old), Some(new), true) = (&old, &new, self.settings.selection.skips_unchanged)
                 && layout.all_columns(|index| old.get(index) == new.get(index))
             {
@@ -590,6 +602,8 @@ impl Stream {
             self.origin.row += 1;
         }
 
+        // With transaction metadata, `add` numbers this event's records, which begin at index `known`, and puts a
+        // BEGIN record before a transaction's first change.
         let Origin { gtid, file, offset, micros, .. } = &self.origin;
         let id = || gtid.clone().unwrap_or_else(|| format!("file={file},pos={offset}"));
         self.transactions.add(layout, &mut self.records, known, *micros, id)?;

@@ -301,6 +301,8 @@ impl<'a> ColumnReader<'a> {
             code::VARCHAR => (self.text(known, 0)?, short_prefix(self.meta.little(2)? as usize)),
             code::BLOB => (self.text(known, 0)?, Encoding::Prefixed(self.meta.byte()?)),
             code::JSON => (Type::Json, Encoding::Prefixed(self.meta.byte()?)),
+
+            // A vector has a collation in the metadata like a binary column, which `text` consumes.
             code::VECTOR => {
                 (self.text(known, 0).and(Some(Type::Vector))?, Encoding::Prefixed(self.meta.byte()?))
             }

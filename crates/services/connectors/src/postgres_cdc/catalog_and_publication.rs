@@ -194,6 +194,7 @@ impl Session {
     /// Creates or alters the publication for these tables, as `publication.autocreate.mode` allows. `continues` means
     /// that the stream goes on without a snapshot, so that the earlier rows of a newly published table are missed.
     async fn publish_tables(&mut self, mut tables: Vec<Listed>, continues: bool) -> Result<()> {
+        // `apply` alters the tables to the replica identities that the settings ask for.
         super::replica_identity::apply(self, &tables).await?;
         let name = self.settings.publication.clone();
         let failed = |error: tokio_postgres::Error| {
@@ -214,6 +215,9 @@ impl Session {
         if known && self.settings.publish != "filtered" {
             return self.report_unpublished(&tables).await;
         }
+
+        // `report_missed_rows` reports the tables that had rows before they were published. With `Resnapshot::Auto`, a
+        // repair sends those rows instead.
         if continues && known && self.settings.selection.resnapshot != Resnapshot::Auto {
             self.report_missed_rows(&tables).await?;
         }
@@ -441,7 +445,9 @@ impl Session {
 
         let names: HashSet<_> = columns.iter().map(|(name, ..)| name.clone()).collect();
         if let Some(earlier) = self.column_names.get(&table) {
-            // The log shows a rename as one name that goes and another that comes.
+            // A new column is reported if the existing rows may have values in it, for which the log has no events: it
+            // is NOT NULL, has a default, or may be a renamed one. The log shows a rename as one name that goes and
+            // another that comes.
             let has_lost_name = !earlier.is_subset(&names);
             for (column, ..) in columns.iter().filter(|(column, ..)| !earlier.contains(column)) {
                 if let Some((required, _, default)) = known.get(column)
@@ -465,6 +471,7 @@ impl Session {
             });
         }
 
+        // The catalog is newer than the log, and lacks the key if the table has been dropped since.
         if described.iter().filter(|column| column.key.is_some()).count() < logged_key.len() {
             for column in &mut described {
                 column.key =
@@ -510,6 +517,8 @@ impl Session {
             }
         };
 
+        // The cache has the type without this column's modifier. The modifier of an array column describes its
+        // elements.
         if modifier >= 0 {
             kind.modifier = modifier;
             if let Some(element) = &mut kind.element {

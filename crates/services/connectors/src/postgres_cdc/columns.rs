@@ -350,6 +350,8 @@ impl Reader {
 
             Self::Decimal(scale) => Value::Decimal(text.parse::<Decimal>().ok()?.rescaled(*scale)?),
             Self::VariableScale => variable(&text.parse().ok()?),
+
+            // The session has `lc_monetary=C`, so money always has a dollar sign, and commas between thousands.
             Self::Money(of) => of.read(&text.replace(['$', ','], ""))?,
             Self::Date => Value::Int32(sql_datetime::read_date(text)?),
             Self::ConnectDate => Value::Date(sql_datetime::read_date(text)?),

@@ -221,6 +221,9 @@ impl Settings {
             batch: config.size("max.batch.size"),
             poll_interval: config.millis("poll.interval.ms"),
             status_interval: config.millis("status.update.interval.ms"),
+
+            // A slot that is dropped at each stop never continues the offset, and these two modes take a new snapshot
+            // in that case.
             tolerates_gap: config.boolean("slot.drop.on.stop")
                 || matches!(&*word("snapshot.mode"), "when_needed" | "always"),
             messages: Messages::of(config, &selection)?,

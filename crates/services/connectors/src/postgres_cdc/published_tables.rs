@@ -65,6 +65,7 @@ impl PublishedTables {
             }
         }
 
+        // `self.missing` has the tables that were missing at the last check, so each loss is reported once.
         for table in missing.difference(&self.missing) {
             warnings.lost(
                 table,

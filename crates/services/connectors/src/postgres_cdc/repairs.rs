@@ -161,6 +161,9 @@ impl Repairs {
             return Ok(());
         }
 
+        // A transaction may be streamed before it is visible, and the snapshot must not miss it. `await_writers`
+        // returns false if such a transaction takes too long, and `set_waiting` then lets `ottla status` report the
+        // delay.
         let is_quiet = await_writers(session, &table).await?;
         watch.lock().set_waiting(!is_quiet);
         if !is_quiet {

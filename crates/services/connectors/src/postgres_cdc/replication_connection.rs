@@ -225,6 +225,8 @@ impl ReplicationConnection {
 
         let (sender, events) = mpsc::channel(16);
         let (applied, confirmed_lsn) = watch::channel(confirmed);
+
+        // Each status update also asks the server for a sign of life, so a long configured interval is shortened.
         let interval = settings.status_interval.min(CONTACT_INTERVAL);
         let task = tokio::spawn(async move {
             if let Err(error) = self.follow(&sender, confirmed_lsn, interval).await {

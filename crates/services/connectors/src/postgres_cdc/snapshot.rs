@@ -155,6 +155,8 @@ impl Snapshot {
             let row = match table.row(&cells, &self.session.settings.forms.unavailable) {
                 Ok(row) => row,
                 Err(error) => {
+                    // A rejected row adds nothing to `records`, so the poll ends here. Otherwise a run of such rows
+                    // would never fill the batch.
                     self.tally.rejected += 1;
                     self.session.context.reject(table.as_text(&cells), error)?;
                     break;

@@ -110,8 +110,10 @@ impl CaptureTask {
             return Ok(Phase::Finished);
         }
 
-        // The slot is claimed for as long as the session lasts. The argument of `publish` says that the stream
-        // continues without a snapshot. `declare` has the worker prepare the tables' topics.
+        // The slot is claimed for as long as the session lasts, so that no other connector shares it. The argument of
+        // `publish` says that the stream continues without a snapshot. `remember_columns` notes the current columns,
+        // so that the first change after an ALTER TABLE reveals a new one. `declare` has the worker prepare the
+        // tables' topics.
         slot_claim::claim(&session, self.resume.is_some()).await?;
         session
             .publish(self.resume.is_some() && !(is_start && settings.snapshot == SnapshotMode::Always))
@@ -124,6 +126,9 @@ impl CaptureTask {
 
         let slot = stream::Slot::open(settings, &mut session, self.resume.as_ref()).await?;
         self.identity = slot.identity.clone();
+
+        // `stored` is the position that will be confirmed to the slot. It is forgotten if this slot does not continue
+        // it.
         if !slot.resumes {
             self.stored = 0;
         }
@@ -134,6 +139,9 @@ impl CaptureTask {
         if session.chooses_tables() {
             settings.selection.check_entries(&names);
         }
+
+        // With `snapshot.mode=always`, every start begins anew, so a slot that does not continue the offset is no loss
+        // to report.
         let has_streamed = self.resume.as_ref().and_then(position_of).is_some();
         if has_streamed && !slot.resumes && settings.snapshot != SnapshotMode::Always {
             settings
@@ -158,6 +166,7 @@ impl CaptureTask {
             return self.stream(session, slot, partition(settings)).await;
         }
 
+        // `expect_snapshot` tells the table watch to drop the divergences that sending all rows will end.
         self.resume = None;
         settings.selection.watch.lock().expect_snapshot();
         Ok(Phase::Snapshot(Box::new(Snapshot::begin(session, Some(slot), partition(settings), None).await?)))
@@ -188,6 +197,9 @@ impl CaptureTask {
                     self.context.advance(Arc::new(partition(settings)), offset.clone());
                     self.resume = Some(offset);
                 }
+
+                // The table watch, which tracks the topics that differ from their tables, stores its state only
+                // between transactions.
                 if stream.is_between_transactions() {
                     settings.selection.watch.lock().save(&self.context);
                 }

@@ -212,6 +212,10 @@ impl Stream {
     /// Starts streaming at the slot's position. `partition` is the source partition of the records.
     pub(super) async fn start(session: Session, slot: Slot, partition: OffsetMap) -> Result<Self> {
         let settings = slot.settings.clone();
+
+        // `begin_streaming` tells the table watch, which tracks the topics that differ from their tables, that any
+        // snapshot has ended. A topic that had records before that snapshot is marked for a repair, because it may
+        // still hold rows that its table has lost.
         settings.selection.begin_streaming(&session.context);
         let log = slot.log.start(&settings, slot.position, slot.confirmed).await?;
         let origin = Origin {
@@ -264,7 +268,9 @@ impl Stream {
             let records =
                 Box::pin(self.repairs.next(&mut self.session, &self.partition, self.processed_lsn)).await?;
             if was_running {
-                // The position is stored with the end of the repair, so that no earlier change is repeated after it.
+                // The log is not read during a repair, so that time does not count as the server's silence. An offset
+                // without a record is due at once: the position is stored with the end of the repair, so that no
+                // earlier change is repeated after it.
                 self.heard_at = Instant::now();
                 self.idle_due = Instant::now();
             }
@@ -296,12 +302,16 @@ impl Stream {
 
         let (mut records, deadline) = (Vec::new(), Instant::now() + self.settings.poll_interval);
         self.add_heartbeat(&mut records).await?;
+
+        // `poll_records` may lower the configured size, because a small poll is serialized while it is still in the
+        // CPU's cache.
         let limit = self.session.context.poll_records(self.settings.batch);
         while records.len() < limit && !self.is_paused() {
             if let Some(event) = self.log.buffered() {
                 let is_commit = matches!(event, Event::Commit { .. });
                 self.apply_event(event, &mut records).await?;
-                // Under a steady load, a poll would otherwise rarely end between two transactions.
+                // A repair and the saving of the table watch's state both need a poll that ends between two
+                // transactions. Under a steady load, that would otherwise rarely happen.
                 if is_commit
                     && (self.repairs.has_work(self.processed_lsn)
                         || self.settings.selection.watch.lock().has_unsaved())
@@ -516,6 +526,9 @@ impl Stream {
     ) -> Result<Vec<ConnectRecord>> {
         // The inner `None` marks a table that is not captured.
         let Some(Some(table)) = self.tables.get_mut(&relation) else { return Ok(Vec::new()) };
+
+        // `leaves_out_changes` holds for a table that has lost its primary key while its topic is compacted by that
+        // key, and so cannot take records without one. The call also marks the table for a repair.
         if self.settings.selection.skips(operation)
             || self.settings.selection.leaves_out_changes(&table.layout)
         {
@@ -556,6 +569,8 @@ impl Stream {
             Box::pin(self.reselect.complete(&self.session, table, self.origin.transaction, new)).await?;
         }
 
+        // With `skip.messages.without.change`, an update is left out if it has changed no captured column. Only a
+        // replica identity that covers all those columns gives an old row that can show that.
         if let (Some(old), Some(new), true) = (&old, &new, self.settings.selection.skips_unchanged)
             && table.identity_is_full
             && table.layout.all_columns(|index| old.get(index) == new.get(index))
@@ -576,6 +591,9 @@ impl Stream {
 
         let signal = after.as_ref().filter(|_| table.layout.has_signals && operation == "c");
         self.requests.extend(signal.and_then(Request::of).map(Arc::new));
+
+        // A deferrable key lets two rows have the same key within a transaction, and a consumer that upserts by key
+        // then loses one of them.
         if table.has_deferrable_key
             && before.as_ref().zip(after.as_ref()).is_some_and(|(old, new)| old.key != new.key)
         {
@@ -601,6 +619,9 @@ impl Stream {
             self.settings.selection.tombstones,
             &mut records,
         )?;
+
+        // With transaction metadata, `add` numbers these records, and puts a BEGIN record before a transaction's first
+        // change.
         let Origin { transaction, lsn, micros, .. } = self.origin;
         self.transactions
             .add(&table.layout, &mut records, 0, micros, || format!("{}:{lsn}", transaction.unwrap_or(0)))?;

@@ -155,7 +155,8 @@ fn parse(line: &str, is_open_metrics: bool) -> Option<Sample> {
         rest = &rest[1..];
     }
 
-    // An exemplar follows a `#`. OpenMetrics has timestamps in seconds, and the older format in milliseconds.
+    // An exemplar follows a `#`. OpenMetrics has timestamps in seconds, and the older format in whole milliseconds, so
+    // a timestamp with a fraction is in seconds in either case.
     let mut words = rest.split('#').next()?.split_whitespace();
     let value = words.next()?.parse().ok()?;
     let millis = |time: &str| {
@@ -271,6 +272,8 @@ impl SourceTask for ScrapeTask {
         let (url, due, last_error) = &mut self.targets[index];
         let instance =
             format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(0));
+
+        // Scrapes keep their rhythm, but after a slow one the missed scrapes are not made up for.
         *due = (*due + self.config.millis("scrape.interval.ms")).max(Instant::now());
         if let Some(error) = samples.as_ref().err().filter(|error| last_error.as_ref() != Some(error)) {
             tracing::warn!("cannot scrape {instance}{}: {error}", url.path());

@@ -94,6 +94,8 @@ pub(super) fn record(
         message.host.into(),
         message.version.into(),
         level.into(),
+        // This is the field `tag`, which is RFC 3164's word for the app. A message with a version follows RFC 5424,
+        // and has none.
         message.app.filter(|_| message.version.is_none()).into(),
         priority.map(|(priority, _)| priority >> 3).into(),
         severity.into(),
@@ -106,6 +108,8 @@ pub(super) fn record(
         message.timestamp.map_or(Value::Null, Value::Timestamp),
         Value::Timestamp(now),
     ];
+
+    // The last fields are those of a CEF event, and are null for any other message.
     values.extend(event.into_iter().flatten());
     values.resize(VALUE.fields().len(), Value::Null);
 

@@ -219,6 +219,8 @@ impl Routes {
             );
         }
 
+        // `origin` is the topic in the file name, and `topic` the one in the directory. Offsets can be compared only
+        // within one log, which has the same topic, partition and origin.
         backups.sort_by_key(|(name, _)| (name.topic, name.partition, name.origin, name.offset));
         let logs = backups.chunk_by(|(left, _), (right, _)| left.log() == right.log());
         routed.extend(logs.flat_map(|objects| route_partition(objects, warns.then_some(&self.warnings))));
@@ -269,6 +271,8 @@ fn route_partition(objects: &[(BackupName<'_>, &Listed)], warnings: Option<&Warn
         if let Err(index) = values.binary_search_by_key(&name.offset, |(name, _)| name.offset)
             && let Some((next, _)) = values.get(index)
         {
+            // A stand-in takes the place of the lost object in the order, so that the reader reports the loss when it
+            // gets there.
             let lost = Listed::new(format!("{}{}", name.stem, next.extension), String::new());
             let object = Routed::new(&lost, name.topic.into(), Some(name.partition));
             routed.insert((name.offset, 0), Routed { missing: Some(Missing::Values), ..object });

@@ -79,6 +79,8 @@ impl Downloaded<'_> {
         let is_container = [(".avro", b"Obj\x01"), (".parquet", b"PAR1")]
             .iter()
             .any(|(extension, magic)| self.name.ends_with(extension) && input.start.starts_with(*magic));
+
+        // With an empty separator the object is not split, so any content can be imported as one value.
         if is_container && self.format != Format::Avro && !self.separator.is_empty() {
             return Err(Error::data(
                 "it is an Avro or Parquet file, which this format.class would split at random places",
@@ -242,6 +244,8 @@ impl Reader {
         let main = Downloaded { file, encoding, name: &object.name, format, is_backup, separator };
 
         // A value that contains the separator is split into several records, which shows as more records than offsets.
+        // The offsets up to the next object are a limit only if that object is in the same directory, because objects
+        // in different directories may interleave.
         let is_separated = matches!(format, Format::Bytes | Format::Text);
         let limit =
             object.successor.filter(|next| is_separated && next.shares_directory).map(|next| next.distance);
@@ -278,6 +282,8 @@ impl Reader {
                 )));
             }
 
+            // The digest tells the task whether a new version has the content that it has read. It covers the values,
+            // keys and headers.
             if !part.name.ends_with(".metadata") {
                 digest += &part.digest().map_err(read_failed)?;
             }

@@ -104,6 +104,8 @@ impl Template {
         }
         pieces.push(Piece::Text(rest.to_owned()));
 
+        // An object is named either by its key, or by its place in the log. That place needs all three of topic,
+        // partition and offset, or different records would overwrite each other's objects.
         let has = |is: fn(&Piece) -> bool| pieces.iter().any(is);
         let has_offset = has(|piece| matches!(piece, Piece::StartOffset(_)));
         let is_unique = has_offset

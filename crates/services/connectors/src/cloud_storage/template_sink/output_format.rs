@@ -176,6 +176,8 @@ impl Layout {
             return Ok(parts.remove(0));
         }
 
+        // Every field is optional, because a key, value or timestamp may be null. A schemaless part that is text or
+        // null counts as a string, so that it does not cost the row its schema.
         let schema = |part: &SchemaAndValue| match (&part.schema, &part.value) {
             (Some(schema), _) => Some((**schema).clone().optional()),
             (None, Value::Null | Value::String(_)) => Some(Schema::string().optional()),

@@ -98,6 +98,9 @@ impl Layout {
             let path = format!("{namespace}.{name}.{}", field.name);
             let is_shown = has_signals || selection.takes_column(&path);
             let mask = selection.mask_of(&path);
+
+            // `Mask::Stars` replaces a value by asterisks, which only a text field can hold. The other mask only
+            // truncates. A key is never masked, so it would reveal the value.
             if matches!(mask, Some(Mask::Stars(_)))
                 && (is_key(field) || is_shown && field.schema.kind != Kind::String)
             {

@@ -96,6 +96,8 @@ impl<S: Rows> Repair<S> {
                     Tally { opened: None, .. } => (canceled("it is no longer captured"), false),
                     Tally { rejected: 1.., .. } => (canceled("some of its rows were rejected"), false),
                     Tally { opened: Some(None), .. } => (canceled(NO_KEY), true),
+
+                    // A sweep of a shared topic would delete the keys of the other table.
                     _ if let Some((namespace, name)) = self.other_table(&topic, selection) => {
                         (canceled(&format!("the table {namespace}.{name} has the same topic")), true)
                     }

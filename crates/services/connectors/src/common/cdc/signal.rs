@@ -94,6 +94,8 @@ impl Request {
             whole(&name.replace('"', ""))
         };
         let is_incremental = !data["type"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("blocking"));
+
+        // The filter becomes part of a query, where a semicolon could begin another statement.
         let condition = |tables: Regex, filter: &Json| {
             let filter = filter.as_str().filter(|filter| !filter.contains(';'));
             let filter = filter.ok_or_else(|| Error::data("a filter must be SQL without a semicolon"))?;

@@ -158,6 +158,9 @@ impl Shape {
                 Some(index) if is_rewritten(&self.columns[index], column) => {
                     return Some(Divergence::of_column(&column.name, "altered and rewritten"));
                 }
+
+                // `labels` are those of an enum type. A new label changes no row, but a renamed one changes the rows
+                // that have it.
                 Some(index) if !column.labels.is_subset(&self.columns[index].labels) => {
                     return Some(Divergence::of_column(&column.name, "given other labels"));
                 }
@@ -165,6 +168,8 @@ impl Shape {
             }
         }
 
+        // Another `key_id` means that the table had no key for a while, in which two rows may have had the same one.
+        // A key of other columns is not reported here, because no repair can mend that: it needs a new topic.
         if earlier.key_id.is_some()
             && self.key_id != earlier.key_id
             && self.key_columns() == earlier.key_columns()

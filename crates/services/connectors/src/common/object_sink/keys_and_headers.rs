@@ -106,6 +106,8 @@ impl Companions {
             self.keys.push(key);
         }
 
+        // `exact_headers` restores the values that the header converter has changed. It may restore bytes that are not
+        // text only if metadata is stored too.
         let headers = if formats.headers.is_some() {
             exact_headers(record, formats.has_metadata)
         } else {

@@ -61,6 +61,9 @@ impl SupersededObjects {
             if first == offsets[0] {
                 continue;
             }
+
+            // An object's label names its writer and describes its offsets. An object without a label, or from another
+            // writer, is never deleted.
             let candidate =
                 Origin::of_object(store, &name).await?.filter(|other| other.is_same_writer(origin));
             let Some(candidate) = candidate else { continue };
@@ -81,6 +84,7 @@ impl SupersededObjects {
             }
         }
 
+        // Offsets before the first remaining object are never compared again, so they are forgotten.
         let needed = earlier.first().map_or(i64::MAX, |(first, _)| *first);
         rewritten.retain(|offset| *offset >= needed);
         Ok(())

@@ -49,6 +49,9 @@ pub(super) fn begin_all(
     let position = |tail: &Option<Tail>| tail.as_ref().map_or(0, Tail::consumed);
     let (named, mut others): (Vec<_>, Vec<_>) = (0..entries.len()).partition(|index| entries[*index].2);
     others.sort_unstable_by_key(|index| name(&entries[*index]));
+
+    // A file is wanted if its name matches, or if it was awaited: an earlier task has followed it, but has read
+    // nothing of it.
     let mut is_wanted: Vec<_> = entries
         .iter()
         .zip(&tails)

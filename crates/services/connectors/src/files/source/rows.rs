@@ -95,6 +95,9 @@ impl Columns {
         // An export of a data frame begins with the column of its index, which has no name.
         let follows_index =
             |row: &Vec<String>| row.len() == 2 && row[0].is_empty() && filled(row) == 1 && widest == 2;
+
+        // The header is the first row that fills more than half as many cells as the widest row. With
+        // `csv.skip.lines`, the user has skipped the titles, so any row that is not blank will do.
         let is_header = |row: &Vec<String>| {
             filled(row) * 2 > widest
                 || follows_index(row)
@@ -103,6 +106,8 @@ impl Columns {
         let Some(header_index) = rows.iter().position(is_header) else {
             return Ok(None);
         };
+
+        // A row that nothing follows yet may still turn out to be a title, so the decision waits for the next row.
         if header_index + 1 >= rows.len() && more {
             return Ok(None);
         }

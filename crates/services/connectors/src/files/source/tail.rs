@@ -147,6 +147,8 @@ pub(super) fn begin(
         is_cut_short: false,
     };
 
+    // The file is opened only to compare it with the offset, and is closed again because the caller may not want it.
+    // `FOLLOWING` marks the offset of a file that an earlier task was still following.
     if let Some(stored) = stored {
         if !tail.open()? {
             return Ok(None);
@@ -220,6 +222,8 @@ impl Tail {
             return Ok(());
         }
 
+        // The bytes before the position stay in the buffer as already consumed, because the checksum of the next
+        // offset and the check for an overwritten file need them.
         self.position = position - length as u64;
         self.buffer = window;
         self.taken = length;

@@ -107,6 +107,9 @@ impl Directory {
         if policy.starts_with("MOVE") && config.string("finished.path").is_empty() {
             return Err(Error::config("finished.path: set it, or set cleanup.policy to DELETE or NONE"));
         }
+
+        // `MOVE` into the input directory leaves a file where it is. `MOVEBYDATE` puts it into a subdirectory, which a
+        // recursive scan would find.
         if policy == "MOVEBYDATE"
             && path("finished.path") == input
             && config.boolean("input.path.walk.recursively")
@@ -178,6 +181,9 @@ impl Directory {
                     path_policy::check(&path)?;
                     files.push(SpoolFile::new(path, name.clone(), version(&metadata)));
                 }
+
+                // The flag says that this version has been returned, now or earlier, so that no later scan returns it
+                // again.
                 seen.insert(name, (version(&metadata), is_ready));
             }
         }

@@ -110,6 +110,7 @@ impl Items {
             Kind::Csv if is_workbook => (workbook_rows(input, config)?, Source::Memory, "row"),
             Kind::Csv => (VecDeque::new(), Source::Csv(Csv::new(text(input)?, config)?), "line"),
             Kind::Json | Kind::SchemalessJson => {
+                // With `true`, a file that is one array gives its elements as separate values.
                 let values = JsonValues::new(text(input)?, settings.kind == Kind::Json)?;
                 (VecDeque::new(), Source::Json(values), "value")
             }

@@ -216,10 +216,13 @@ pub(super) fn parse(
             trimmed.parse::<Decimal>().ok().and_then(|number| number.rescaled(scale)).map(Value::from)
         }
         (Some(Logical::Timestamp), _) => formatted(zone).map(Value::Timestamp),
+
+        // A date or a time of day is no instant, so it is read in UTC, where no offset shifts it.
         (Some(Logical::Date), _) => {
             formatted(Zone::default()).map(|time| Value::Date(time.div_euclid(DAY_MS) as i32))
         }
         (Some(Logical::Time), _) => {
+            // `read_time` ignores a zone, so text that may have one is refused instead of being misread.
             let plain = || {
                 sql_datetime::read_time(trimmed)
                     .filter(|time| !trimmed.contains([' ', '+', '-']) && *time < 1000 * DAY_MS)

@@ -225,6 +225,9 @@ impl Table {
         operation: Operation,
     ) -> Result<Option<NewSchema>> {
         let data = &record.value;
+
+        // New columns get field ids after `last_id`. `fixed_ids` are the columns that are never replaced: the id
+        // columns, and the sources of partition fields.
         let last_id = self.loaded.metadata["last-column-id"].as_i64().unwrap_or(0);
         let mut replacer = Replacer {
             evolution: Evolution {

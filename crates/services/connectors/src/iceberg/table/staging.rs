@@ -168,6 +168,8 @@ impl Table {
         let (Layout { schema, spec, .. }, mut staged) = (&self.layout, Vec::new());
         let mut changes: Vec<_> = self.changes().collect();
         if let Some(columns) = &self.id_columns {
+            // The changes are buffered for each Kafka partition, so they are put back in their order of arrival, in
+            // which the last change of an id wins.
             changes.sort_by_key(|change| change.arrival);
             let last_by_id: IndexMap<_, _> = changes.into_iter().map(|change| (&change.id, change)).collect();
             let ids: Vec<_>;

@@ -89,6 +89,9 @@ impl Compaction {
             if self.suspended_until.contains_key(&partition) {
                 continue;
             }
+
+            // Only one job runs at a time in the process, so that the worker's memory does not grow with the number of
+            // its tables.
             let _permit = RUNNING.acquire().await.expect("the semaphore is never closed");
             match rewrite::run(job, &schema, &files).await {
                 Ok(rewritten) => rewrites.push(rewritten),

@@ -57,6 +57,10 @@ impl DeletePlan {
             let first = file.targets().keys().next().and_then(|target| own_file(kept[target.as_str()]));
             first.is_none_or(|own| own.path != file.path)
         });
+
+        // Shared files are merged only if a rewrite takes place anyway, or if `BATCH` of them have gathered.
+        // `smallest_tiers` chooses the tiny ones, and those that the smaller ones together match in size. Rewriting a
+        // single such file would gain nothing.
         if !chosen.is_empty() || loose.len() >= BATCH {
             let smallest = smallest_tiers(loose, OWN_ROWS_MIN, |file| file.rows);
             if chosen.len() + smallest.len() > 1 {
@@ -64,7 +68,8 @@ impl DeletePlan {
             }
         }
 
-        // A data file with enough deletes among the chosen files gets a delete file of its own.
+        // A data file with enough deletes among the chosen files gets a delete file of its own. If it has one already,
+        // that file is copied too, which is worth it only if it grows by a fair share.
         let mut counts = HashMap::<&str, u64>::new();
         for file in &chosen {
             for (target, rows) in file.targets().iter().filter(|(target, _)| is_live(file, target)) {

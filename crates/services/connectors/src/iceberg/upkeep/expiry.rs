@@ -229,6 +229,8 @@ async fn unreachable_files(expired: &Expired, files: &Files<'_>) -> Result<Vec<S
             contents.extend(live_paths(&bytes)?);
         }
     }
+
+    // A data or delete file may have moved to a retained manifest, and must then stay.
     for manifest in &retained_manifests {
         if contents.is_empty() {
             break;

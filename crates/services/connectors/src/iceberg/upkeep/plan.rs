@@ -252,7 +252,8 @@ impl Planner {
         let deletes = DeletePlan::new(&group, &inputs);
 
         // A scan searches an unmerged data file for the rows that equality deletes match, to delete them by position.
-        // The equality deletes are then obsolete.
+        // The equality deletes are then obsolete. With a `cutoff` the scan cannot wait, because the deferred deletes
+        // get their turn only when these are gone.
         let mut obsolete = Vec::new();
         let mut scans = inputs;
         scans.retain(|input| equality.iter().any(|file| file.applies_to(&input.data)));

@@ -92,6 +92,8 @@ impl Reader {
             return Err(Error::config(format!("{} is not a Parquet file", file.path)));
         }
 
+        // One request fetches the end of the file, which has the footer, or all of a small file. An Arrow schema that
+        // the writer has embedded is ignored, so that the types follow from the Parquet schema alone.
         let object = files.object(&file.path)?;
         let tail = object.read(file.bytes.saturating_sub(TAIL_BYTES)..file.bytes).await?;
         let ranges = Ranges { object, size: file.bytes, tail };

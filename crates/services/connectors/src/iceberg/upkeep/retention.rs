@@ -33,6 +33,8 @@ pub(super) fn expired<'a>(metadata: &Json, links: &'a Links, now_ms: i64) -> Res
     let mut on_branches = HashSet::new();
     for (head, reference) in others.chain([main]) {
         retained.extend(head);
+
+        // A tag retains only its own snapshot, whereas a branch also retains some of that snapshot's ancestors.
         if reference["type"] == "tag" {
             continue;
         }

@@ -153,6 +153,9 @@ impl Rewriter<'_> {
 
         for input in inputs {
             assert!(input.data.partition == *partition, "a merge stays within one partition");
+
+            // The output takes the highest sequence number of its inputs, so that deletes which are newer than all
+            // inputs still apply to it.
             sequence = input.data.sequence.max(sequence);
             let mut reader = Reader::open_data(&input.data, self.schema, self.schema, self.files).await?;
 

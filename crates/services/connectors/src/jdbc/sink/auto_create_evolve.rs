@@ -107,6 +107,8 @@ impl Structure {
             columns = database.columns(table).await?;
         }
 
+        // The catalog decides, and not the statement's result, because the statement may have failed only because
+        // another task was first.
         if is_unchanged(&columns) {
             let error = Error::fatal(format!(
                 "the column {} of {name} has the type {}, in which a new value would be rounded or refused: it needs {kind}{refusal}",
@@ -315,6 +317,9 @@ impl Structure {
         {
             return Err(Error::data(format!("the key field {} is null", key.name)));
         }
+
+        // On MySQL, an upsert matches the table's own key, and gives no error if the records have another. This call
+        // warns of that.
         self.warn_of_other_key(name, layout, columns);
 
         let target = |column: &TableColumn| Target {

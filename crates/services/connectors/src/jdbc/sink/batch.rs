@@ -70,6 +70,8 @@ impl Batches {
                 && if is_delete { mapping.layout.fits_key(record) } else { mapping.layout.fits(record) }
         };
         if !self.mapping.as_ref().is_some_and(fits) {
+            // `check_unwrapped` reports a value that is still in `JsonConverter`'s envelope, and would become the
+            // columns `schema` and `payload`.
             check_unwrapped(&record.record.value.value, &columns.warnings)?;
             let (topic, layout) = (record.record.topic.clone(), columns.layout(record)?);
             // MySQL needs no key, because any unique index finds the row.
@@ -108,6 +110,9 @@ impl Batches {
             Mapped::Row(row, shape) => (row, shape),
             Mapped::TooNarrow(column, kind) => {
                 structure.widen(&structure.table_of(&mapping.topic), &column, &kind, database).await?;
+
+                // The mapping has the column's old type, so it is dropped, and the record is added again with a new
+                // one.
                 self.mapping = None;
                 return Box::pin(self.add(record, columns, structure, database)).await;
             }
@@ -128,6 +133,8 @@ impl Batches {
             self.keys.clear();
         }
 
+        // Only updates and upserts must not meet a key twice in one statement, so the keys of plain inserts are not
+        // tracked.
         if columns.mode != InsertMode::Insert {
             self.keys.insert(row[..keys].to_vec());
         }
@@ -171,7 +178,8 @@ impl Mapping {
         for (index, mut value) in values.into_iter().enumerate() {
             // A field has no target if the table lacks its column and its value is null.
             let Some((target, digits)) = &self.targets[index] else { continue };
-            // A null key is refused here, because SQLite would accept it and add another row for each update.
+            // A null key from a view is refused here, because SQLite would accept it and add another row for each
+            // update. That does not concern a delete, which adds no row, or a plain insert, which always adds one.
             if index < self.layout.keys
                 && value.is_null()
                 && !is_delete

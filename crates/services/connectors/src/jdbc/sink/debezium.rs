@@ -153,7 +153,8 @@ impl DebeziumSinkTask {
 
         let format =
             self.config.optional("table.name.format").unwrap_or(self.config.string("collection.name.format"));
-        // A tombstone does not name its source, and the delete before it has removed the row.
+        // A delete is skipped without `delete.enabled`. So is a tombstone if the table's name depends on
+        // `${source.…}`: a tombstone does not name its source, and the delete before it has removed the row.
         if row.is_none() && !self.config.boolean("delete.enabled")
             || value.is_null() && format.contains("${source.")
         {

@@ -137,6 +137,9 @@ impl Querier {
 
         // Fall back to the legacy source partition, which has only the table's name and no `protocol`.
         let stored = context.offset(&partition).or_else(|| context.offset(&legacy_partition?));
+
+        // A MySQL session is in UTC if the server has no time zone tables. TIMESTAMP columns then compare in UTC, so
+        // the query's bounds must be written in UTC too.
         if database.compares_in_utc(&base, &timestamp_columns).await? {
             formatter.zone = crate::common::sql_datetime::Zone::default();
         }
@@ -476,6 +479,7 @@ async fn check_columns(
         id.clone_from(&column.name);
     }
 
+    // A row's timestamp is the first of these columns that is not null, so one NOT NULL column is enough.
     let mut nullable = !timestamp_columns.is_empty();
     for name in timestamp_columns {
         nullable &= find(name)?.nullable;

@@ -27,6 +27,8 @@ pub(super) fn alter(old: &TableDefinition, changes: &[Change]) -> Option<TableDe
     // clauses define.
     let (mut tracked, declared) = columns(old, changes)?;
     for (_, column) in tracked.iter_mut().filter(|(_, column)| column.is_string()) {
+        // CONVERT TO replaces the character set of every column except the binary ones. Otherwise a column keeps its
+        // own, or gets the table's default.
         let new = column
             .charset
             .clone()
@@ -104,6 +106,7 @@ fn columns<'a>(old: &TableDefinition, changes: &'a [Change]) -> Option<(Vec<Trac
     for (origin, column) in
         declared.iter().filter(|(origin, column)| origin.is_none() || column.placement.is_some())
     {
+        // A column with FIRST or AFTER leaves its old place first. An added column has none to leave.
         columns.retain(|(other_origin, _)| origin.is_none() || other_origin != origin);
         let index = match &column.placement {
             None => columns.len(),

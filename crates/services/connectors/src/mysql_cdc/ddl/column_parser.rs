@@ -68,6 +68,8 @@ pub(super) fn column(input: &mut Tokens<'_>, dialect: Dialect) -> Option<NewColu
     let (_, mut family, mut charset) = *TYPES.iter().find(|(spellings, ..)| input.accept(spellings))?;
 
     let mut labels = Vec::new();
+
+    // The server removes the spaces at the end of a label.
     if matches!(family, "enum" | "set") {
         labels = input.parenthesized_list(|input| {
             Some(input.take(&[TokenKind::String])?.trim_end_matches(' ').to_owned())
@@ -82,6 +84,8 @@ pub(super) fn column(input: &mut Tokens<'_>, dialect: Dialect) -> Option<NewColu
         }
     }
 
+    // The SQL mode decides whether REAL is a FLOAT or a DOUBLE. In MariaDB, JSON is only another name for LONGTEXT in
+    // utf8mb4.
     if is_real && dialect.has(Dialect::REAL_AS_FLOAT) {
         family = "float";
     } else if family == "json" && dialect.is_mariadb {

@@ -102,6 +102,8 @@ fn create(input: &mut Tokens<'_>, database: &str, dialect: Dialect) -> Option<Dd
         // `false` says that the columns have no IF NOT EXISTS.
         let mut changes = input.parenthesized_list(|input| element(input, false, dialect))?.concat();
         changes.extend(options(input)?);
+
+        // MySQL appends these words to the CREATE TABLE that it logs for CREATE TABLE … SELECT.
         input.accept("START TRANSACTION");
         return Some(Ddl::CreateTable { name, if_absent, like: None, changes });
     }

@@ -89,6 +89,9 @@ impl Stream {
         match statement {
             Statement::Begin => self.in_transaction = true,
             Statement::Commit => self.in_transaction = false,
+
+            // A savepoint remembers the number of records and the transaction metadata, so that ROLLBACK TO can return
+            // to them.
             Statement::Savepoint(name) => {
                 self.open.savepoints.push((name, self.open.count, self.transactions.clone()))
             }
@@ -221,6 +224,9 @@ impl Stream {
             }
         }
 
+        // The watch remembers a new column until a check of the catalog has seen it. If the column is defined again
+        // before that, the catalog no longer shows which values it gave the existing rows, so the table counts as
+        // diverged.
         for (table, column) in change.redefined_columns() {
             watch.note_redefined_column(table, column);
         }

@@ -103,11 +103,16 @@ impl Stream {
             return Ok(None);
         }
         let (mut columns, encodings) = map.columns(&known.columns, &self.charsets, is_mariadb)?;
+
+        // With column names in the binlog, a MariaDB sequence is recognized by the types of its columns and the name
+        // of the first.
         if is_mariadb && map.may_be_sequence() && columns[0].name == "next_not_cached_value" {
             return Ok(None);
         }
         // MariaDB appends hidden columns for long unique keys.
         while is_mariadb && columns.pop_if(|column| column.name.starts_with(HASH_COLUMN)).is_some() {}
+
+        // As in a snapshot, a unique key of NOT NULL columns stands in for a missing primary key.
         if !map.has_names() && !known.has_primary_key() {
             use_unique_key(&mut columns, &known, &current_columns);
         }
@@ -144,6 +149,8 @@ impl Stream {
                 current.has_computed_time && matches!(column.kind, Type::DateTime(_) | Type::Timestamp);
         }
 
+        // The binlog has text in the column's character set. For the character sets that need one, a code page that is
+        // read from the server decodes it.
         let mut code_pages = Vec::new();
         for column in &columns {
             code_pages.push(self.code_page(&column.kind).await?);
