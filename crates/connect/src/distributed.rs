@@ -107,6 +107,7 @@ pub(crate) async fn start_on(
     let (worker_id, url) = (endpoint.worker_id.clone(), endpoint.url());
     let cluster_id = cluster_id(&worker).await?;
 
+    // `for_itself` drops the logins under `producer.`, `consumer.` and `admin.`, which are only for connectors.
     let cluster = admin_options(&worker.for_itself()?, &Properties::new())?.connect().await?;
     let topics = storage_topics::settings(&config);
     let admin = client::Admin::of(cluster.clone());
@@ -155,6 +156,8 @@ pub(crate) async fn start_on(
         return Ok(worker);
     }
 
+    // `member` joins the group and sends the heartbeats. `group` is a second handle that never joins: it lists the
+    // members, and removes those that `peers` finds dead.
     let member = member::Member {
         heartbeat: config.millis("heartbeat.interval.ms").max(Duration::from_millis(1)),
         session: options.session_timeout,

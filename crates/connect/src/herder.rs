@@ -154,6 +154,8 @@ impl Herder {
     /// Starts the herder and its reconciler. `forward` sends internal requests to a remote leader.
     /// The users and ACLs of `access` apply to the owners of connectors.
     pub(crate) fn start(parts: HerderParts, forward: Forward, access: Access) -> (Self, Running) {
+        // The paths that connectors may or may not use are a policy of the whole process, which is set before any
+        // connector starts.
         crate::path_policy::configure(parts.worker.values());
         let (messages, queue) = mpsc::unbounded_channel();
         let worker = Arc::new(parts.worker);
@@ -179,6 +181,9 @@ impl Herder {
 
         let (end, ended) = watch::channel(false);
         let background = herder.clone();
+
+        // `maintain` checks the owners' permissions periodically, and `sample_findings` notes when each finding
+        // begins. Neither returns, so both end with the reconciler.
         let task = tokio::spawn(async move {
             tokio::select! {
                 () = reconciler::run(background.clone(), forward, queue, ended) => {}

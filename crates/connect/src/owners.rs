@@ -167,6 +167,7 @@ impl Owners {
 
     /// Reads the current passwords, quotas and permissions, and updates these accounts.
     async fn refresh(&self, accounts: &[Arc<Account>]) {
+        // The lock lets one refresh run at a time. Its value says whether the last refresh failed to read the quotas.
         let mut lacks_quotas = self.refreshing.lock().await;
         let needs_users = accounts.iter().any(|account| account.owner.has_scram_password);
         let users = if needs_users { self.scram_users().await } else { Ok(BTreeSet::new()) };

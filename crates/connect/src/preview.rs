@@ -163,6 +163,9 @@ async fn sink(
     reading.group.group_id = None;
     reading.auto_offset_reset = AutoOffsetReset::Earliest;
     let mut consumer = reading.build().await?;
+
+    // `formats` detects the format of a key or value for which no converter was chosen. Otherwise it uses the
+    // converter that it is given.
     let mut formats = FormatDetection::new(worker, plugin, config, consumer.cluster())?;
 
     let mut partitions = Vec::new();

@@ -84,6 +84,9 @@ pub(crate) async fn start_on(
     endpoint: Option<Endpoint>,
 ) -> Result<Worker> {
     let config = WorkerConfig::parse(properties)?;
+
+    // Unknown settings are refused or logged. The empty list says that standalone mode has no table of keys besides
+    // the worker's own.
     config.check_unused(&[])?;
 
     let file = properties.get("offset.storage.file.filename").filter(|file| !file.trim().is_empty());

@@ -301,6 +301,8 @@ impl RegistryConverter {
                 self.format.name()
             ))),
         };
+
+        // `kind` is the codecs' type for the Connect schema, which the values to write will have.
         let kind = values::kind_of(schema, &field_name)?;
 
         let choice = match (config.boolean("auto.register.schemas"), config.int("use.schema.id")) {
@@ -335,6 +337,8 @@ impl RegistryConverter {
         };
         let registered = registered.map_err(failed)?;
 
+        // A schema that was chosen by its id, or as the latest, need not match the values. So its format, and the type
+        // that the codec infers from it, are checked once here.
         if registered.definition.kind != self.format
             || !fits(&kind, &infer(&registered.codec.schema, None).map_err(registry_mismatch)?)
         {
@@ -345,7 +349,9 @@ impl RegistryConverter {
             )));
         }
 
-        // With `auto.register.schemas`, the schema is derived from the values, and so allows their nulls.
+        // A null property that the JSON schema forbids is left out of a value, but never out of a key, whose bytes are
+        // its identity. With `auto.register.schemas`, the schema is derived from the values, and so allows their
+        // nulls.
         let omits_forbidden_nulls = self.part == Part::Value && !config.boolean("auto.register.schemas");
         Ok(Writer { kind, registered, omits_forbidden_nulls, is_latest })
     }
@@ -438,6 +444,9 @@ impl Converter for RegistryConverter {
         let known = writers.entry(topic.to_owned()).or_default();
         let index =
             known.iter().position(|known| Arc::ptr_eq(&known.schema, &schema) || known.schema == schema);
+
+        // A new mapping goes to the front, where `unwrap_or(0)` finds it. The oldest one is dropped if the cache is
+        // full.
         if index.is_none() {
             let narrow = self.narrow_writer(topic, &schema)?;
             known.insert(0, Mapping { schema: schema.clone(), narrow, writer: None });

@@ -115,6 +115,7 @@ impl Member {
         last_response: &mut Instant,
         ended: &mut watch::Receiver<bool>,
     ) -> Result<Next> {
+        // The config topic is read to its end first, so that the worker joins with a current config offset.
         self.herder.catch_up().await?;
 
         let mut metadata = Metadata {
@@ -163,6 +164,8 @@ impl Member {
             },
         });
 
+        // The other workers are monitored, so that a dead one is removed from the group without waiting for its
+        // session to time out.
         self.watch_peers(joined.members, &decision).await;
         if has_revoked {
             // Revoked work can be reassigned only after it has stopped.
@@ -203,6 +206,8 @@ impl Member {
     /// each member's id with its assignment, encoded in this protocol `version`, and all the work that the group has
     /// to run.
     async fn lead(&self, joined: &Joined, version: i16) -> Result<(Vec<(String, Bytes)>, Work)> {
+        // The config topic is read to its end, so that the assignment covers the connectors and tasks that were stored
+        // during the join.
         self.herder.catch_up().await?;
         let configs = self.herder.configs_now();
 

@@ -120,6 +120,9 @@ fn compiled(api: &[PathBuf]) -> std::result::Result<PathBuf, Box<dyn std::error:
 
     let directory = tempfile::Builder::new().prefix("ottla-java-host-").tempdir()?;
     let mut javac = Command::new(tool("javac"));
+
+    // The first option makes the compiler's own JVM start faster. `-proc:none` keeps annotation processors in the JARs
+    // from running, and `-XDstringConcat=inline` spares the host the start-up cost of `invokedynamic`.
     javac
         .args(["-J-XX:TieredStopAtLevel=1", "-nowarn", "-proc:none", "-XDstringConcat=inline", "-cp"])
         .arg(std::env::join_paths(api)?)

@@ -84,6 +84,8 @@ impl ExternalSink {
         }
         self.context.pause(&reply.pause.iter().map(Position::partition).collect::<Vec<_>>());
         self.context.resume(&reply.resume.iter().map(Position::partition).collect::<Vec<_>>());
+
+        // A commit flushes the plugin, after which the records in `kept` can be released.
         if reply.commit || self.kept_bytes > KEPT_BYTES_MAX {
             self.context.request_commit();
         }

@@ -80,6 +80,10 @@ impl Herder {
             let used = self.shared.statuses.topics(name).into_iter();
             let mut part = Part::new(Subject::new(Kind::Connector, name));
             part.is_paused = configs.target(name) != Target::Started;
+
+            // `used` has the connector's active topics. A source writes them, and `abandoned` has those that it
+            // certainly no longer writes. A sink reads them, and also the topics that it lists but has had no record
+            // from.
             if let Some(plugin) = self.plugin_of(config).ok().filter(|plugin| plugin.is_source()) {
                 part.writes = used.filter(is_visible).collect();
                 part.abandoned =

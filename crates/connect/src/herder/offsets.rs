@@ -141,6 +141,8 @@ impl Herder {
         changes: OffsetChanges,
         is_reset: bool,
     ) -> Result<Json> {
+        // `with_release` adds the release that created the connector, which selects its defaults. The key files are
+        // checked against the worker's path policy before the connector's code gets the configuration.
         let config = self.with_release(name, self.shared.providers.resolve(&self.config(name)?)?);
         check_key_files(&config)?;
 
@@ -162,7 +164,8 @@ impl Herder {
                 self.alter_group(name, offsets).await?;
 
                 // A sink's entries in the offset store are the ids of its topics and destinations. A reset forgets
-                // those ids.
+                // those ids. `entry_after_reset` deletes each entry, except that of a table which copies a topic: that
+                // one stays without an id, because the table still has the sink's rows.
                 let topic_ids = self.shared.offsets.read(name).await?.all();
                 if is_reset && !topic_ids.is_empty() {
                     let entries = topic_ids.into_iter().map(|(key, _)| {

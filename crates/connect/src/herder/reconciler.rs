@@ -140,6 +140,10 @@ pub(super) async fn run(
         reconciler.herder.shared.done.send_replace(assigned);
 
         let next_start = reconciler.next_start();
+
+        // The next pass begins after a message, a change of the configs or the assignment, or a new check of the
+        // owners' permissions. It also begins when the store has another status than this worker wrote, and when a
+        // restart is due.
         tokio::select! {
             Some(message) = messages.recv() => {
                 reconciler.handle(message).await;
@@ -184,6 +188,8 @@ impl AssignedWork {
 impl Reconciler {
     /// Stops what is unassigned or has a changed configuration, and starts what is missing.
     async fn reconcile(&mut self, snapshot: &Snapshot, assigned: &Assignment) {
+        // A restart request only stops its connector or tasks. They are started again below, like any that are
+        // missing.
         self.restart(snapshot, assigned).await;
         let connectors = self.assigned_connectors(snapshot, assigned).await;
         let tasks = self.assigned_tasks(snapshot, assigned).await;
@@ -215,6 +221,8 @@ impl Reconciler {
             self.start_task(id, spec, wanted, assigned.generation);
         }
 
+        // If the store has another status than this worker last wrote for one of its connectors or tasks, the worker's
+        // own is queued again.
         self.repeat_overwritten();
         // Write statuses now: once this returns, revoked work may start elsewhere, and that status must come
         // last.
@@ -409,6 +417,8 @@ impl Reconciler {
 
         let (messages, connector) = (herder.messages.clone(), name.clone());
         let on_event = move |event| drop(messages.send(Message::Connector(connector.clone(), number, event)));
+
+        // `with_release` adds the release that created the connector, which selects its defaults.
         let resolved = self.herder.with_release(&name, resolved);
         let (running, ended) = start_connector(&name, plugin, resolved, herder.offsets.clone(), on_event);
         let (messages, connector) = (herder.messages.clone(), name.clone());
@@ -417,6 +427,8 @@ impl Reconciler {
             let _ = messages.send(Message::ConnectorEnded(connector, number, result));
         });
 
+        // `failing` has the health of a connector that failed earlier. That health now records that the restart has
+        // begun.
         if let Some(health) = self.failing.get(&name) {
             health.start(now_ms());
         }
@@ -472,6 +484,8 @@ impl Reconciler {
         // With exactly-once support, a source task fences the connector's earlier tasks before it starts.
         let fence = self.herder.fence_of(&self.forward, &id, &configs).filter(|_| plugin.is_source());
         let listener = TaskListener { herder: self.herder.clone(), number, plugin, generation };
+
+        // `with_release` adds the release that created the connector, which selects its defaults.
         let connector = self.herder.with_release(&id.connector, connector);
 
         // The history outlasts automatic restarts. A new one takes over the warnings from the task's last status.
@@ -482,6 +496,9 @@ impl Reconciler {
             history
         };
         let history = self.histories.entry(id.clone()).or_insert_with(new_history).clone();
+
+        // The warning about restarts says that the task fails repeatedly, so the restart after a single failure is not
+        // counted.
         if failures > 1 {
             history.warnings.count_restart();
         }
@@ -501,6 +518,8 @@ impl Reconciler {
             health: history.warnings.health.clone(),
         };
 
+        // `watch` compares the task's warnings and findings with `at_start`, and calls `publish` when they change.
+        // They are only compared, so `str::to_owned` stands in for the removal of secrets.
         let at_start = history.remarks(&str::to_owned);
         let (running, ended) = start_task(setup, wanted);
         let (messages, task_id) = (herder.messages.clone(), id.clone());
@@ -519,6 +538,7 @@ impl Reconciler {
             self.pending_statuses.tasks.insert(id.clone(), status);
         }
 
+        // The observed tasks are those whose metrics and progress the REST API shows.
         let running = Arc::new(running);
         self.observed(|observed| drop(observed.insert(id.clone(), running.clone())));
         self.tasks.insert(id, Entry { spec, number, phase: Phase::Up(running, ended), failures, since });
@@ -547,6 +567,9 @@ impl Reconciler {
                     }
                     ConnectorEvent::Retrying(error) => Some(error),
                 };
+
+                // The status shows the error as its trace, and loses that trace after a success. An instance that has
+                // ended keeps the status of its end.
                 if is_running {
                     self.queue_retry_trace(&name, error);
                 }
@@ -556,6 +579,9 @@ impl Reconciler {
                 else {
                     return;
                 };
+
+                // `failed` marks the entry as down. After an error, it also schedules the restart, if any, and returns
+                // the trace.
                 let health = self.failing.entry(name.clone()).or_default();
                 if let Some(trace) = entry.failed(result, &entry.spec.0.clone(), health) {
                     let trace = self.herder.shared.providers.redactor(&entry.spec.0)(&trace);
@@ -625,6 +651,7 @@ impl Reconciler {
         let Some(config) = now.connectors.get(&name) else { return Ok(()) };
         let Ok(plugin) = plugin_of(herder.plugins, config) else { return Ok(()) };
 
+        // `generated` keeps the task configs as the connector made them, because a retry completes them again.
         let generated = tasks.clone();
         let tasks: Vec<_> =
             tasks.into_iter().map(|task| complete_task_config(task, config, &plugin, &self.herder)).collect();

@@ -238,9 +238,13 @@ impl Herder {
         }
         config.insert("name".to_owned(), name.to_owned());
 
+        // An existing connector is validated with the release that created it, which selects its defaults. That
+        // release is not part of the returned configuration.
         let validation = self.validate(&self.with_release(name, config.clone())).await?;
         let count: usize = validation.configs.iter().map(|info| info.errors.len()).sum();
         if count == 0 {
+            // Owners are checked only if the cluster's users and ACLs apply. `check_needs` refuses with 403 if the
+            // owner lacks a permission that the configuration is known to need.
             if let Some(owner) = owner.filter(|_| self.owners().are_checked()) {
                 self.check_needs(&self.owners().permissions(owner).await?, &config)?;
             }
@@ -329,6 +333,8 @@ impl Herder {
             return Err(Refusal::new(404, format!("Unknown connector: {name}")));
         }
 
+        // The status is read before the request is written. The response shows that status, with the parts that will
+        // restart marked as `RESTARTING`.
         let mut status = self.status_of(name)?;
 
         // The request gets its real number when the config store replays it.

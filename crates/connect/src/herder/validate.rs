@@ -141,10 +141,13 @@ async fn validate_with(
     let resolved = providers.resolve(given).unwrap_or_else(|_| given.clone());
     let mut validation = check_tables(&plugin, converters, &resolved);
 
+    // An unknown key is usually only a warning. `refused` returns those that cannot safely be ignored.
     for (name, message) in unused_settings::refused(&validation) {
         refuse(&mut validation, &name, message);
     }
     check_name(&mut validation);
+
+    // Each setting is checked on its own, so that a denied key file is reported at the key that names it.
     let mut is_denied = false;
     for (name, value) in &resolved {
         if let Err(error) = path_policy::check_key_files(&[(name.clone(), value.clone())].into()) {
@@ -159,6 +162,9 @@ async fn validate_with(
     }
 
     hide_secrets(&mut validation, providers, given);
+
+    // If the references could not be resolved, their `${…}` text was validated in place of the secrets. The errors
+    // about that text are replaced by the reason why a secret is missing.
     if validation.error_count() > 0 && providers.resolve(given).is_err() {
         blame_missing_secrets(&mut validation, providers, given);
     }
@@ -423,6 +429,7 @@ pub(crate) fn to_json(plugin: &str, validation: &Validation) -> Json {
         }).collect::<Vec<_>>(),
     });
 
+    // `warnings` is not part of Kafka's format, and appears only if there are any.
     let warnings = validation.warnings();
     if !warnings.is_empty() {
         response["warnings"] = json!(warnings);

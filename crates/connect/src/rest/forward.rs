@@ -160,6 +160,8 @@ pub(crate) fn forwarder(
                 Sender { access, signature, authorization: None },
             )
             .await;
+
+            // Every failure is retriable, whatever the status of the response.
             let answer = answer.map_err(|refusal| Error::retriable(refusal.message))?;
 
             let status = answer.status();

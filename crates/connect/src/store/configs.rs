@@ -133,6 +133,7 @@ impl Snapshot {
                 .collect()
         });
 
+        // A task's key is split at its last hyphen, because a connector's name may contain hyphens too.
         if let Some(name) = key.strip_prefix("connector-") {
             self.replay_connector(name, value, properties);
         } else if let Some((name, task)) = key.strip_prefix("task-").and_then(|task| task.rsplit_once('-')) {
@@ -290,6 +291,8 @@ impl Change {
                 let tasks = tasks.map(|(task, properties)| {
                     (format!("task-{name}-{task}"), Some(json!({"properties": properties})))
                 });
+
+                // The commit comes last, because the task configs take effect with it.
                 tasks.chain([commit]).collect()
             }
             Self::Target(name, target) => vec![(format!("target-state-{name}"), Some(target.json()))],

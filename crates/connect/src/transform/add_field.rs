@@ -110,6 +110,9 @@ impl Transform for AddField {
                     let field = self.source.schema(schema)?;
                     let old = schema.fields().iter().map(|(name, field)| (name.clone(), field.clone()));
                     let new = self.names.iter().map(|name| (name.as_str().into(), field.clone()));
+
+                    // `with_fields` keeps the schema's name, version, doc and parameters, but not whether it is
+                    // optional.
                     Ok(Schema { optional: schema.optional, ..with_fields(schema, old.chain(new)) })
                 })?);
 

@@ -213,6 +213,8 @@ impl Transform for Cast {
         }
 
         if let Some(to) = &self.whole {
+            // `cast_part` casts the value, and warns if a cast to `float64` rounds a whole number. Its first argument
+            // names the value in that warning.
             data.value = self.cast_part("the whole key or value", &data.value, to)?;
             if let Some(schema) = &data.schema {
                 data.schema = Some(self.schemas.of(schema, |schema| cast_schema(schema, to))?);

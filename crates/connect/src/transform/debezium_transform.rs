@@ -81,6 +81,8 @@ impl Transform for DebeziumTransform {
             _ => return Err(invalid()),
         };
 
+        // The table is qualified by its schema if the source has schemas, as PostgreSQL does, and otherwise by its
+        // database.
         let source = |name| event.field("source")?.field(name)?.as_str();
         let (database, table) = source("schema").or(source("db")).zip(source("table")).ok_or_else(invalid)?;
         let time = event.field("ts_ms").and_then(Value::as_i64).ok_or_else(invalid)?;

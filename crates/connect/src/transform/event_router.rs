@@ -170,6 +170,9 @@ impl EventRouter {
         let event_time =
             config.optional("table.field.event.timestamp").map(|name| millis(&column(row, name)?, name));
         record.timestamp = event_time.transpose()?.flatten().or(changed_at);
+
+        // The partition of the change event does not apply to the new topic and key. An additional column may set one
+        // below.
         record.partition = None;
         record.headers.add("id", column(row, config.string("table.field.event.id"))?);
 

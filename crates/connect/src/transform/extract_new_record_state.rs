@@ -132,7 +132,8 @@ pub(super) fn make(config: &Config, _part: Part) -> Result<Box<dyn Transform>> {
     }
 
     // `next_field` is the field that the chain's next transform extracts. With `deduplicates`, the source's own
-    // tombstone is dropped after a delete that became one.
+    // tombstone is dropped after a delete that became one. That is the default, but not if the older settings ask for
+    // both: with `delete.handling.mode`, or with `drop.deletes=false`.
     Ok(Box::new(ExtractNewRecordState {
         next_field: config.originals().get(NEXT_FIELD).cloned(),
         deduplicates: deleted == Deleted::Tombstone

@@ -124,6 +124,8 @@ fn settings(worker: &WorkerConfig, connector: &Properties, client: Client) -> Re
         )));
     }
 
+    // Whatever the policy, an override may not select a config provider, or a token URL that the operator has not
+    // allowed.
     for (name, value) in &overrides {
         Security::check_untrusted(name, value)
             .map_err(|error| Error::config(format!("{}override.{error}", client.name())))?;

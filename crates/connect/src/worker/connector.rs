@@ -41,6 +41,9 @@ pub(crate) fn start_connector(
     let mut isolated = Isolated::start(name, deadline(&properties), move |watchdog| async move {
         let side = if plugin.is_source() { connector_config::SOURCE } else { connector_config::SINK };
         let config = Config::parse(&[connector_config::CONNECTOR, side, plugin.keys], &properties)?;
+
+        // A stored configuration may never have been validated. `check_unused` fails on a key that must not be ignored
+        // or a denied key file, and returns the warnings about other keys.
         for warning in crate::herder::check_unused(&plugin, &properties)? {
             tracing::warn!(connector, "{warning}");
         }

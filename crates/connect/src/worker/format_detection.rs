@@ -140,6 +140,7 @@ impl FormatDetection {
         // A key in no known format is read as text, or else as bytes.
         match formats.read(record, part, bytes) {
             Err(error) if part == Part::Key && error.kind() == ErrorKind::Data => {
+                // Bytes with a NUL are taken to be binary, such as an encoded integer, even if they are valid UTF-8.
                 if let Some(text) = std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')) {
                     return Ok(SchemaAndValue::schemaless(text));
                 }

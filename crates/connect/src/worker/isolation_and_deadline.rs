@@ -125,6 +125,7 @@ impl Isolated {
             let _ = done.send(outcome);
         });
 
+        // The first sender was moved into the thread's closure and dropped with it, so the error needs a new channel.
         if let Err(error) = started {
             let (done, result) = oneshot::channel();
             let _ = done.send(Err(Error::retriable(format!("cannot spawn a thread: {error}"))));

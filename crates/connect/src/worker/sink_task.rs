@@ -106,12 +106,18 @@ pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
     let context = SinkTaskContext::new(Arc::new(reporter));
     let mut formats =
         FormatDetection::new(&task.setup.worker, &task.setup.plugin, &task.config, consumer.cluster())?;
+
+    // The sink can ask its context whether the formats of values are detected, and whether the lease is held. Both are
+    // set before it starts.
     context.consumer().detects_formats = formats.applies_to(Part::Value);
     context.consumer().lease = task.setup.lease.clone();
     task.retry("start", async || {
         task.watchdog.call("start", sink.start(context.clone(), &task.config)).await
     })
     .await?;
+
+    // Whether the sink uses schemas is asked only now that it has started with its configuration. If it does not, JSON
+    // is read without the schema that its header names.
     if !sink.uses_schemas() {
         formats.ignore_schema_headers();
     }
@@ -121,6 +127,9 @@ pub(super) async fn run(task: Task, mut sink: Box<dyn SinkTask>) -> Result<()> {
     let watchdog = task.watchdog.clone();
     let lease = task.setup.lease.clone();
     let interval = task.setup.worker.values().millis("offset.flush.interval.ms");
+
+    // Offsets move through these maps: `read` follows the consumed records, `taken` those that `put` has accepted,
+    // `written` those that the sink has marked as durable, and `committed` the last commit.
     let sink_state = SinkState {
         task,
         sink,
@@ -255,6 +264,8 @@ async fn work(consumer: &mut Consumer, sink_state: &Arc<Mutex<SinkState>>, inter
             .flatten()
             .min()
             .unwrap_or(commit_at);
+
+        // Without the lease, no commit or retry happens, so `until` may stay in the past and would make the loop spin.
         let wait = if lease.is_held() {
             until.saturating_duration_since(Instant::now()).min(POLL_TIMEOUT)
         } else {
@@ -267,10 +278,17 @@ async fn work(consumer: &mut Consumer, sink_state: &Arc<Mutex<SinkState>>, inter
 
         let mut sink_state = sink_state.lock().await;
         let records = records.map_err(|error| sink_state.explain(consumer, error))?;
+
+        // `is_starved` says that the poll was free to return records, and returned none. After any empty poll,
+        // trailing transaction markers count as read, so that their expiry does not look like a loss of records.
         let is_starved = records.is_empty() && !hold;
         if records.is_empty() {
             sink_state.pass_markers(consumer).await;
         }
+
+        // The sink gets the current group metadata. A recreated topic fails the task before its records are converted.
+        // The two reports warn of records and tombstones that were deleted before the sink read them, and need the
+        // positions from before `convert` advances them.
         sink_state.context.consumer().group = consumer.group_metadata();
         sink_state.check_topics(consumer)?;
         sink_state.report_gaps(consumer, &records).await;
@@ -291,6 +309,8 @@ async fn work(consumer: &mut Consumer, sink_state: &Arc<Mutex<SinkState>>, inter
             };
         }
 
+        // `check_destinations` stores the ids of the destinations that `put` has begun to use, and can fail if one was
+        // recreated. That happens before any offset is committed.
         sink_state.check_destinations().await?;
         let is_commit_requested = sink_state.apply_requests(consumer)?;
         if is_commit_requested || Instant::now() >= commit_at {
@@ -298,6 +318,8 @@ async fn work(consumer: &mut Consumer, sink_state: &Arc<Mutex<SinkState>>, inter
             sink_state.commit(consumer, None).await?;
             commit_at = Instant::now() + interval;
         }
+
+        // A turn whose `put` awaits a retry is no progress.
         if retry.is_none() {
             sink_state.report_progress(consumer, is_starved);
         }
@@ -337,6 +359,8 @@ impl SinkState {
                 Some((partition, next)) if *partition == origin => *next = record.offset.0 + 1,
                 last => self.read.extend(last.replace((origin.clone(), record.offset.0 + 1))),
             }
+
+            // At a topic's first record, the owner's permission is checked, and the topic is reported as active.
             if !self.used_topics.contains(&record.topic) {
                 self.task.setup.permit.require_topic(Operation::Read, &record.topic)?;
                 self.used_topics.insert(record.topic.clone());
@@ -434,10 +458,15 @@ impl SinkState {
     /// Passes the batch to the sink. `retry` is the state from the previous attempt with this batch, if that failed.
     /// After a retriable error, returns the new retry state, and after success `None`.
     async fn put(&mut self, retry: Option<PutRetry>) -> Result<Option<PutRetry>> {
+        // For a sink that applies deletes, `check_copies` reports topics that were recreated, because its copy of them
+        // may keep deleted rows.
         self.check_copies().await?;
         let offered = self.batch.len() as u64;
         let rejected_before = self.task.setup.health.rejected();
         let result = self.task.watchdog.call("put", self.sink.put(&self.batch)).await;
+
+        // Even a `put` that fails may have marked some records as written. Those leave the batch, so that a retry does
+        // not repeat them.
         self.note_written();
 
         let error = match result {
@@ -447,6 +476,9 @@ impl SinkState {
                     self.task.setup.health.accept();
                 }
                 TaskMetrics::add(&self.task.metrics.records_written, self.batch.len());
+
+                // All consumed records are now handled, including the dropped ones, so their offsets move from `read`
+                // to `taken` and can be committed.
                 self.taken.append(&mut self.read);
                 self.batch.clear();
                 if retry.is_some() {
@@ -461,7 +493,8 @@ impl SinkState {
             return Err(error);
         }
 
-        // Retry an unavailable sink regardless of errors.retry.timeout: the records remain in Kafka.
+        // Retry an unavailable sink regardless of errors.retry.timeout: the records remain in Kafka. The delay is the
+        // one that the sink asks for, or else the backoff of `errors.retry.*`, or a fixed one once that gives up.
         let (since, tries) = retry.map_or((Instant::now(), 0), |retry| (retry.since, retry.tries + 1));
         let requested = self.context.take_timeout().map(|timeout| Instant::now() + timeout);
         let due_at = requested
@@ -504,6 +537,7 @@ impl SinkState {
 
     /// Commits the offsets that `pre_commit` returns, for all partitions or only these.
     async fn commit(&mut self, consumer: &mut Consumer, only: Option<&[TopicPartition]>) -> Result<()> {
+        // No offset may be committed for a topic that was recreated since it was assigned.
         self.check_topics(consumer)?;
         let is_included = |partition: &TopicPartition| only.is_none_or(|only| only.contains(partition));
         let taken: SinkOffsets = self
@@ -539,6 +573,8 @@ impl SinkState {
             return Ok(());
         }
 
+        // Partitions leave `skipped_ahead` once the destination has records of them. `to_commit` adds the leader epoch
+        // of the consumer's position, by which a restarted task notices a truncated log.
         self.forget_written_skips().await;
         let consumed = consumer.consumed();
         let offsets: HashMap<_, _> = changed

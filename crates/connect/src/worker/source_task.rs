@@ -102,6 +102,7 @@ pub(super) async fn run(task: Task, source: Box<dyn SourceTask>, context: Source
     let creation = task.setup.worker.values().boolean("topic.creation.enable");
     let topics = if creation { TopicCreation::parse(&task.setup.connector)? } else { None };
 
+    // The metadata is fetched so that the source can be told the id of the cluster that it writes to.
     producer.cluster().refresh().await?;
     let context = context.in_cluster(producer.cluster().metadata().cluster_id.clone().unwrap_or_default());
     let context = context.in_transactions(producer.is_transactional());
@@ -234,6 +235,8 @@ impl Source {
 
     /// Calls `poll` once, and sends its records.
     async fn poll_and_send(&mut self) -> Result<()> {
+        // Without transactions, a poll counts as delivered once its records are acknowledged. With them it counts only
+        // at the commit.
         if !self.producer.is_transactional() {
             self.context.add_delivered_polls(self.submitted.take_delivered());
         }
@@ -280,8 +283,12 @@ impl Source {
             ))
             .await?;
         }
+
+        // The source may have asked whether some topics still exist. `check_states` looks those up from time to time.
         self.tables.check_states(&self.context, self.producer.cluster()).await;
 
+        // These are the records that the source itself could not handle. They are skipped, or fail the task, as
+        // `errors.tolerance` says.
         for (record, error) in reports.rejected {
             self.task
                 .errors
@@ -290,6 +297,7 @@ impl Source {
         }
 
         if !records.is_empty() {
+            // Half of the transaction's timeout is left for the commit.
             self.transaction_deadline
                 .get_or_insert_with(|| Instant::now() + self.producer_options.transaction_timeout / 2);
             self.task.check_memory(records.iter().map(|record| record.record.memory_bytes()).sum())?;
@@ -306,6 +314,8 @@ impl Source {
             }
         }
 
+        // A step of a table's repair comes after this poll's records, because it relies on all earlier records being
+        // in the topic.
         if let Some(step) = reports.repair {
             Box::pin(self.repair(step)).await?;
         }
@@ -315,6 +325,8 @@ impl Source {
             (self.is_between_offsets, self.commit_at) = (false, Instant::now());
         }
 
+        // The owner's quota is charged once for the whole poll. `settle` then handles failed sends, and commits if
+        // that is due.
         self.task.setup.permit.charge(QuotaType::Produce, || std::mem::take(&mut self.uncharged));
         self.settle().await?;
         self.report_progress(reports.silence);
@@ -383,6 +395,8 @@ impl Source {
     /// record is done once it is written, dropped or skipped, and only then can its offset be committed.
     async fn send(&mut self, record: SourceRecord, pending: &Pending) -> Result<()> {
         let SourceRecord { record, source_partition, source_offset } = record;
+
+        // The source hears of a delivery only if it has a listener, and the record has an offset to report.
         let listener =
             self.source.delivery_listener().zip(source_offset).map(|listener| (listener, source_partition));
         let Some(record) = self.prepare(record).await? else {
@@ -470,6 +484,9 @@ impl Source {
                 task.setup.worker.check_not_internal(&changed.topic)?;
             }
             task.setup.permit.require_topic(Operation::Write, &changed.topic)?;
+
+            // A write could create a missing topic with the worker's permissions, so the topic must exist, or the
+            // owner must be allowed to create it.
             let admin = Admin::of(self.producer.cluster().clone());
             Box::pin(task.setup.permit.check_creation(&admin, &changed.topic)).await?;
         }
@@ -486,6 +503,8 @@ impl Source {
             headers.add(&changed, &mut converted).await?;
         }
 
+        // The size is checked here, so that the error can name the settings to raise. `uncharged` collects the bytes
+        // for the owner's quota.
         match client::producer::checked_size(&converted, self.producer_options.max_request_size) {
             Ok(size) => self.uncharged = self.uncharged.saturating_add(size),
             Err(error) => {
@@ -498,6 +517,7 @@ impl Source {
             }
         }
 
+        // With `topic.creation.*` rules, `before` creates the topic ahead of its first record.
         if let Some(topics) = &mut self.topics {
             topics.before(&Admin::of(self.producer.cluster().clone()), &converted.topic).await?;
         }
@@ -507,6 +527,8 @@ impl Source {
             Box::pin(self.await_topic(&converted.topic)).await?;
         }
 
+        // The producer would wait indefinitely for a partition that the topic lacks. `await_partition` waits briefly,
+        // and then fails the task.
         if let Some(index) = converted.partition.and_then(|index| usize::try_from(index.0).ok())
             && self.partition_count(&converted.topic).is_some_and(|count| index >= count)
         {
@@ -575,8 +597,12 @@ impl Source {
             self.skip_rejected().await?;
         }
 
+        // A transaction commits all records that were sent, so it takes all offsets. Otherwise only those of
+        // acknowledged records are safe.
         let offsets = if is_transactional { self.submitted.take_all() } else { self.submitted.take_done() };
         self.transaction_deadline = None;
+
+        // An abandoned task has been given up by its watchdog, and must not commit anything more.
         if self.task.watchdog.is_abandoned() {
             return Ok(());
         }

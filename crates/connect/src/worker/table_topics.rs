@@ -146,6 +146,8 @@ impl TableTopics {
                 new_topics.push(table.topic.clone());
             }
 
+            // Compaction needs a key. It is turned on when a table is first declared with one, which may be later than
+            // its first declaration.
             if table.key.is_some() && !was_compacted {
                 compact(&table.topic, is_created, task, &admin).await?;
             }
@@ -157,6 +159,8 @@ impl TableTopics {
                 context.topic_states().insert(table.topic.clone(), TopicState::Present(found.id.to_string()));
             }
             self.declared.insert(table.topic.clone(), table);
+
+            // Each prepared table counts as progress, so that a task with many tables does not look stalled.
             task.setup.health.advance(now_ms());
         }
 

@@ -160,6 +160,8 @@ impl Task {
         watchdog: Arc<WatchdogState>,
         metrics: Arc<TaskMetrics>,
     ) -> Result<Self> {
+        // A stored configuration may never have been validated, so a key that must not be ignored fails the task here.
+        // The warnings about other keys are logged by the connector.
         crate::herder::check_unused(&setup.plugin, &setup.connector)?;
         let common = if setup.plugin.is_source() {
             [connector_config::SOURCE, connector_config::SOURCE_DEAD_LETTERS]

@@ -222,6 +222,9 @@ impl TaskHealth {
         // missing input.
         let problem = state.failed(&new).or_else(|| state.stalled(&new, now_ms));
         let mut all = Vec::from_iter(problem.or_else(|| state.rejecting(&new, now_ms)));
+
+        // Diverged tables are shown besides the first problem with an input. `diverged_copy` is a sink's table whose
+        // topic was recreated.
         if all.is_empty() {
             let mut inputs = state.input_findings(&new, now_ms).into_iter();
             all.extend(inputs.next().or_else(|| state.lacks_topic(&new, now_ms)));

@@ -40,6 +40,8 @@ pub(crate) async fn make(
         |result: &std::result::Result<(), client::Error>| result.as_ref().err().and_then(client::Error::code);
 
     let mut made = create(replication_factor).await;
+
+    // Only a factor above 1 can be too high for the cluster and still leave a lower default to try.
     if code(&made) == Some(ErrorCode::INVALID_REPLICATION_FACTOR) && replication_factor > 1 {
         tracing::warn!(
             topic,

@@ -29,6 +29,8 @@ pub(super) fn write_readable(json: &mut Vec<u8>, schema: Option<&Schema>, value:
             }
             _ => return false,
         },
+
+        // A date with a year of four digits is written directly, without building a string first.
         (DATE, Value::Int32(days)) | (_, Value::Date(days))
             if let Some(date) =
                 Date::from_days((*days).into()).filter(|date| (0..=9999).contains(&date.year())) =>

@@ -38,6 +38,8 @@ pub(super) fn typed(schema: &SchemaRef, json: Value, encoding: Encoding) -> Resu
         Value::Int64(value) => Some(*value as f64),
         Value::Float64(value) => Some(*value),
         Value::Decimal(value) => Some(value.to_f64()),
+
+        // JSON has no numbers for NaN and the infinities, so the converter writes those three as strings.
         Value::String(text) => {
             ["NaN", "Infinity", "-Infinity"].contains(&text.as_str()).then(|| text.parse().ok())?
         }

@@ -213,6 +213,7 @@ impl<'a> Named<'a> {
             return Schema { optional, ..schema_for(kind, &branch).named(format!("{NAMESPACE}.Union")) };
         }
 
+        // A reference to a named type is replaced by that type's definition.
         let name = name_of(node, enclosing).filter(|name| self.by_name.contains_key(name));
         let node = name.as_ref().map_or(node, |name| self.by_name[name]);
         let namespace = namespace_of(name.as_deref(), enclosing);
@@ -236,13 +237,19 @@ impl<'a> Named<'a> {
             }
         });
 
+        // `node` is JSON's null if no Avro type was found for this part, and then nothing rules out a null value.
         schema.optional = optional || node.is_null();
 
         // A name in the converter's own namespace was generated, and so does not become the schema's name.
         schema.name = schema.name.or(name.filter(|name| !name.starts_with(NAMESPACE)));
+
+        // The codec reads both `float` and `double` as a double, so only the Avro type tells them apart.
         if node.get("type").unwrap_or(node) == "float" {
             schema.kind = Kind::Float32;
         }
+
+        // The `connect.*` attributes are applied first. `of_avro` may then name the schema after its `logicalType`,
+        // such as `io.debezium.time.MicroTime` for `time-micros`.
         self.types.of_avro(annotations::read(schema, "connect.name", node), node["logicalType"].as_str())
     }
 }

@@ -132,6 +132,7 @@ impl<'a> Walker<'a> {
             }
         });
 
+        // A `type` that is missing, or is a list such as `["string", "null"]`, may admit null.
         let schema = Schema { optional: optional || !node["type"].is_string(), ..schema };
         (annotations::read(schema, "title", node), node["format"].as_str())
     }

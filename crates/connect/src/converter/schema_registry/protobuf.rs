@@ -73,6 +73,9 @@ impl Definer {
                 Logical::Time => "google.type.TimeOfDay",
                 Logical::Timestamp => "google.protobuf.Timestamp",
             };
+
+            // The file of a well-known type follows from its name: `google.type.Date` is in `google/type/date`. The
+            // leading dot makes the type's name absolute.
             self.imports.insert(name.to_lowercase().replace('.', "/"));
             return Ok(format!(".{name}"));
         }

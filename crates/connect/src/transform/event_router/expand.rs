@@ -50,6 +50,8 @@ fn schema_of(json: &Value, name: &str, keeps_nulls: bool) -> Result<Option<Schem
             }
             Schema::structure(fields).named(name)
         }
+
+        // The only other value that the JSON parser returns is a decimal, for a number that a double cannot hold.
         _ => return Err(Error::data(format!("{name} has more digits than a double"))),
     };
     Ok(Some(schema.optional().into()))

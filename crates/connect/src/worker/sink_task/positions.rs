@@ -50,6 +50,8 @@ impl SinkState {
             .filter(|partition| committed.get(*partition).is_none_or(Option::is_none))
             .cloned()
             .collect();
+
+        // An empty list would stand for all assigned partitions.
         if !new.is_empty() {
             consumer.seek_to_beginning(&new)?;
         }

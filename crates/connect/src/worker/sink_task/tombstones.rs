@@ -94,6 +94,9 @@ impl SinkState {
             };
 
             let partition = TopicPartition { topic: run[0].topic.clone(), partition: run[0].partition };
+
+            // `next` is the offset at which the sink expected to continue: after the consumed records, or else after
+            // those that `put` has accepted, or else the committed offset.
             let positions = [&self.read, &self.taken, &self.committed];
             let next =
                 positions.into_iter().find_map(|offsets| offsets.get(&partition)).copied().unwrap_or(0);

@@ -38,6 +38,8 @@ impl SinkState {
         consumer: &Consumer,
         partitions: &[TopicPartition],
     ) -> Result<()> {
+        // A topic that is already known to be recreated fails the task first, because its identity would be
+        // overwritten below.
         self.check_topics(consumer)?;
         let (store, connector) = (&self.task.setup.offsets, &self.task.setup.id.connector);
         let stored =
@@ -46,6 +48,9 @@ impl SinkState {
         for topic in partitions.iter().map(|partition| &*partition.topic).collect::<BTreeSet<_>>() {
             let identity = TopicIdentity::fetch(consumer.cluster(), topic).await?;
             self.context.set_topic_identity(topic, identity.clone());
+
+            // A sink that applies deletes keeps a copy of the topic, which may keep deleted rows if the topic is
+            // recreated. `copies` watches for that.
             if self.sink.applies_deletes() {
                 self.copies.watch(topic, identity.clone());
             }

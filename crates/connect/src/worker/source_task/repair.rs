@@ -148,6 +148,8 @@ impl Source {
                         return Err(error.within(format!("cannot repair {}", sweep.topic)));
                     }
                 };
+
+                // The deletes are committed before the source learns the outcome.
                 self.flush_and_commit().await?;
                 self.context.set_sweep_outcome(outcome);
             }
@@ -238,6 +240,8 @@ impl Source {
     /// Deletes the keys that the snapshot lacks, and returns their number. `mark` has each partition's offsets at the
     /// time of the mark.
     async fn sweep(&mut self, sweep: &Sweep, mark: &Ranges) -> std::result::Result<u64, Stop> {
+        // The sweep is canceled if a transform may filter or route records, if another connector writes the topic too,
+        // or if the owner may not read it.
         self.check_sweep(sweep)?;
         let mut own = OwnRecords { events: StoredEvents::of(&self.task)?, key_kinds: Vec::new() };
         let now = self.ranges(&sweep.topic).await?;

@@ -193,6 +193,8 @@ fn read_registered(registry: &RegistryClient, value: &Bytes, now_ms: i64) -> Res
     };
 
     let codec = &written.schema.codec;
+
+    // The payload of a JSON Schema is JSON text, so it is handled as such, and the id is put in front again.
     if written.schema.definition.kind == formats::Kind::Json {
         let Ok(text) = std::str::from_utf8(&written.payload) else { return Ok(Stored::Foreign) };
         return Ok(match read_json(text, now_ms) {
@@ -212,6 +214,8 @@ fn read_registered(registry: &RegistryClient, value: &Bytes, now_ms: i64) -> Res
         return Ok(Stored::Delete);
     }
 
+    // The delete event has the row as its `before`, and the current time in its `ts_*` fields. Other fields, such as
+    // `source`, are copied.
     let deleted = fields.iter().zip(values.iter()).map(|(field, stored)| match &*field.name {
         "before" => row.clone(),
         "after" | "transaction" => Value::Null,
