@@ -128,6 +128,9 @@ impl RecordType {
             // `PREFIX` leaves room for the magic byte and the schema id, which are cut off again at the end.
             let mut out = vec![0; PREFIX];
             avro::write(&mut out, &value, schema, &codec.names)?;
+
+            // Confluent's serializers write a value that is all `bytes` without its length, which `remove_length`
+            // takes out.
             avro::remove_length(out.into(), schema)
         };
 
@@ -137,6 +140,9 @@ impl RecordType {
         let has_wrapper = |record: &Bytes| {
             self.print(record.slice(PREFIX..)).is_ok_and(|plain| objects(raw) > objects(&plain))
         };
+
+        // Plain JSON is tried first, then Avro's own encoding, and last a mixture: plain JSON with wrapped unions. The
+        // error is that of the last attempt.
         let record = plain(Unions::Plain).ok().or_else(|| own_encoding().ok().filter(has_wrapper));
         Ok(record.map_or_else(|| plain(Unions::MayBeWrapped), Ok)?.slice(PREFIX..))
     }

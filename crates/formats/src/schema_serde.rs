@@ -157,6 +157,8 @@ pub(crate) fn check_lossless(text: &str, kind: &SqlType) -> Result<(), CodecErro
         SqlType::Time | SqlType::Timestamp => bare.split_once('.').is_none_or(|(_, fraction)| {
             fraction.bytes().take_while(u8::is_ascii_digit).skip(3).all(|digit| digit == b'0')
         }),
+
+        // An object or array would be read as its JSON text, and so would lose its structure.
         SqlType::String => !text.starts_with(['{', '[']),
         _ => true,
     };

@@ -368,6 +368,8 @@ pub fn write(out: &mut Vec<u8>, value: &Value, schema: &Schema, names: &Names) -
         }
         (_, Value::Null) => return Err(CodecError::new("a null where none is allowed")),
         (Schema::Boolean, Value::Boolean(truth)) => out.push(u8::from(*truth)),
+
+        // SQL has only doubles. `to_float` rounds one to a float, and fails if it is beyond a float's range.
         (Schema::Float, Value::Double(number)) => out.put_f32_le(super::adapt::to_float(*number)?),
         (Schema::Double, Value::Double(number)) => out.put_f64_le(*number),
         (Schema::Bytes, Value::Bytes(bytes)) => put_bytes(out, bytes),

@@ -64,6 +64,8 @@ pub(crate) fn print(value: &Value, schema: &Schema, names: &Names) -> Result<Jso
         }
         (_, Value::Bytes(bytes)) => Ok(latin1(bytes)),
         (_, Value::Decimal(number)) => Ok(latin1(&number.unscaled.to_signed_bytes_be())),
+
+        // The type matters to `to_json` only for arrays, maps and structs, so any will do for a scalar.
         (_, scalar) => Ok(to_json(scalar, &SqlType::String)),
     }
 }

@@ -88,9 +88,14 @@ pub(crate) fn print(
             write_all(out, ['{', '}'], entries.iter(), |out, (key, value)| {
                 let mut name = String::new();
                 print(&mut name, key, keys, names, instants)?;
+
+                // A member's name must be a string. A scalar key gives its text without quotes, and any other key its
+                // whole JSON.
                 member(out, scalar_text(&name).as_deref().unwrap_or(&name), value, values)
             })?
         }
+
+        // A float is printed with its own shortest digits, and not with those of the double that holds it.
         (Schema::Float, Value::Double(number)) if number.is_finite() => {
             out.push_str(&format!("{:?}", *number as f32))
         }
@@ -230,6 +235,8 @@ pub(crate) fn parse(
         schema if let Some(digits) = finer_digits(schema) => {
             Value::Bigint(parse_time(&scalar_text(raw)?, schema, digits)?)
         }
+
+        // Any other type is a scalar. `read_exactly` refuses a value that would have to be rounded.
         schema => read_exactly(raw, &infer(schema, names)?)?,
     })
 }

@@ -141,6 +141,8 @@ pub fn read_value(raw: &str, kind: &SqlType) -> Result<Value, CodecError> {
             Some(millis) => Ok(Value::Timestamp(millis)),
             None => Ok(cast::parse(&plain(raw)?, kind)?),
         },
+
+        // `check_double` notes a loss if the text has more digits than the double keeps.
         SqlType::Double => cast::double(plain(raw)?.trim())
             .inspect(|number| loss::check_double(raw.trim_matches('"'), *number))
             .map(Value::Double)

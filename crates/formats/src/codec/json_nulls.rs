@@ -133,6 +133,7 @@ fn rewrite_object(
 
         let mut changed = None;
         if value.starts_with(['{', '[']) {
+            // A member that no schema lists under `properties` is described by `additionalProperties`.
             let mut nodes = property();
             if nodes.is_empty() {
                 nodes = schemas.children(|schema| schema.get("additionalProperties"));

@@ -86,6 +86,8 @@ fn sql_type(
         (Some("number"), _) => SqlType::Double,
         (Some("string"), Some("bytes")) => SqlType::Bytes,
         (Some("string"), _) => SqlType::String,
+
+        // Connect's converter writes a map whose keys are not strings as an array of objects with `key` and `value`.
         (Some("array"), Some("map")) => {
             let entry = &schema["items"]["properties"];
             SqlType::map(infer(&entry["key"])?, infer(&entry["value"])?)
@@ -100,6 +102,9 @@ fn sql_type(
         (Some("object"), _) => {
             let mut fields: Vec<(&String, &Json)> =
                 schema["properties"].as_object().into_iter().flatten().collect();
+
+            // JSON Schema gives properties no order, so Connect's converter records it in `connect.index`. Properties
+            // without one come last.
             fields.sort_by_key(|(_, field)| field["connect.index"].as_i64().unwrap_or(i64::MAX));
             let field =
                 |(name, field): (&String, &Json)| Ok(Field { name: name.clone(), kind: infer(field)? });

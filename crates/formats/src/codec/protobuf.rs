@@ -206,6 +206,8 @@ pub(super) fn from_message(message: &DynamicMessage) -> Result<Value, CodecError
                 let digits = message.get_field_by_name("value");
                 let digits = digits.as_deref().and_then(Proto::as_bytes).cloned().unwrap_or_default();
                 let scale = number(message, "scale");
+
+                // The scale is limited because the record chooses it, and the power of ten below grows with it.
                 if scale.abs() > 1000 {
                     return Err(CodecError::new(format!("a decimal has the scale {scale}")));
                 }
@@ -308,6 +310,7 @@ pub(super) fn to_message(
             set("nanos", Proto::I32(millis.rem_euclid(1000) as i32 * 1_000_000));
         }
         ("google.type.Date", Value::Date(days)) => {
+            // The text is split from the right, because a negative year begins with a hyphen too.
             let text = crate::data::time::show_date(*days);
             for (part, text) in ["year", "month", "day"]
                 .into_iter()
@@ -330,6 +333,8 @@ pub(super) fn to_message(
         (_, Value::Struct(values)) if known(descriptor).is_none() => {
             for (field, value) in descriptor.fields().zip(values.iter()).filter(|(_, value)| !value.is_null())
             {
+                // Setting a member of a oneof would silently clear the member that is already set, so that is an
+                // error.
                 let mut siblings =
                     field.containing_oneof().into_iter().flat_map(|oneof| oneof.fields().collect::<Vec<_>>());
                 if let Some(other) = siblings.find(|other| message.has_field(other)) {
@@ -491,6 +496,7 @@ fn define_message(
                     "google.protobuf.Timestamp".to_owned()
                 }
                 SqlType::Struct(fields) => {
+                    // The numbers of nested messages start at 2, after the outermost message.
                     *count += 1;
                     let name = format!("ConnectDefault{}", *count + 1);
                     inner.push_str(&define_message(fields, &name, nulls, annotated, imports, count)?);

@@ -100,6 +100,8 @@ fn write_message(
                 instants,
             )
         })?,
+
+        // `from_message` keeps only milliseconds, so the six finer digits are appended to its text.
         Some(SqlType::Timestamp) if number(message, "nanos") % 1_000_000 > 0 => {
             let _ = write!(
                 out,
@@ -111,6 +113,8 @@ fn write_message(
         Some(SqlType::Timestamp) if instants == Instants::WithZone => {
             let _ = write!(out, "\"{}Z\"", cast::display(&from_message(message)?));
         }
+
+        // An unsigned 64-bit number is written directly, because it may not fit SQL's BIGINT.
         Some(_) => match message.get_field_by_name("value").as_deref() {
             Some(Proto::U64(number)) => out.push_str(&number.to_string()),
             _ => write_scalar(out, &from_message(message)?),

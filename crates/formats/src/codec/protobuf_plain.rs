@@ -139,6 +139,8 @@ fn scalar(text: &str, kind: &Kind) -> Option<Vec<u8>> {
         encode_varint(number.cast_unsigned(), &mut out);
         out
     };
+
+    // ZigZag encoding moves the sign to the lowest bit, so that small negative numbers stay short.
     let zigzag = |number: i64| varint(number << 1 ^ number >> 63);
 
     Some(match kind {

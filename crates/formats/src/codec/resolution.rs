@@ -210,7 +210,8 @@ impl Resolution {
                     let number =
                         declared.and_then(|member| member.number).filter(|_| writer.shares_numbers(reader));
 
-                    // A field that the writer lacks gets the reader's default.
+                    // A field that the writer lacks gets the reader's default. In Protobuf that is otherwise the value
+                    // of an unset field, such as zero.
                     let Some(index) = find_writer_field(own, &written, wanted, declared, number) else {
                         let default =
                             declared.and_then(|member| member.shape.default(member.default?, &wanted.kind));
@@ -225,6 +226,9 @@ impl Resolution {
                     let [source, target] =
                         [source, declared].map(|member| member.map_or(&Shape::Plain, |member| &member.shape));
                     let (source, target) = ((source, &own[index].kind), (target, &wanted.kind));
+
+                    // Fields that match by number may have different types with the same encoding, such as an enum and
+                    // an integer.
                     let compatible = number.and_then(|_| Self::of_wire_types(source, target));
                     Self::Field(
                         index,
@@ -412,6 +416,8 @@ impl Resolution {
             (_, Value::Null) => Value::Null,
             (Self::Adapt(from, to), _) => {
                 let adapted = adapt(value, from, to)?;
+
+                // `adapt` may drop the fraction in a conversion to an integer. Here that is an error.
                 let is_integer = matches!(adapted, Value::Integer(_) | Value::Bigint(_));
                 if is_integer && matches!(value, Value::Double(_) | Value::Decimal(_)) && adapted != *value {
                     return Err(CodecError::new(format!(

@@ -30,6 +30,8 @@ pub(super) fn translate(pattern: &str, dollar: &str) -> String {
                 class_depth += 1;
                 output.push('[');
                 output.extend(input.next_if_eq(&'^'));
+
+                // In Java, a `]` at the start of a class is a member, and does not close it.
                 output.extend(input.next_if_eq(&']').map(literal));
             }
             ']' if class_depth > 0 => {
@@ -96,6 +98,8 @@ fn escape(input: &mut Input<'_>, flags: Flags) -> String {
     let Some(letter) = input.next() else { return "\\".to_owned() };
     let class = |members: &str| format!("[{}{members}]", if letter.is_ascii_uppercase() { "^" } else { "" });
     match letter {
+        // Without the Unicode flag, Java's `\d`, `\w` and `\s` match only ASCII, whereas those of `fancy-regex` match
+        // Unicode.
         'd' | 'D' if !flags.unicode => class("0-9"),
         'w' | 'W' if !flags.unicode => class("0-9A-Za-z_"),
         's' | 'S' if !flags.unicode => class(r"\x20\t-\r"),

@@ -239,6 +239,8 @@ impl<'a> Reader<'a> {
         if depth > self.depth_max {
             return Err(TOO_DEEP.into());
         }
+
+        // The data may have only a limited number of values, and this one counts towards that limit.
         self.count_values(1)?;
 
         match encoding {

@@ -89,6 +89,8 @@ fn remove_invalid_keywords(schema: &mut Json) {
         Json::Object(keywords) => keywords,
         _ => return,
     };
+
+    // A nested `$schema` could name another draft, so it is dropped. The caller sets that of the root afterwards.
     keywords.shift_remove("$schema");
     keywords.retain(|name, value| {
         match (name.as_str(), &mut *value) {
@@ -104,6 +106,7 @@ fn remove_invalid_keywords(schema: &mut Json) {
                 Json::Object(schemas),
             ) => {
                 for inner in schemas.values_mut() {
+                    // A value that is no schema becomes `true`, which accepts anything. So its siblings stay in force.
                     if inner.is_object() {
                         remove_invalid_keywords(inner);
                     } else if !inner.is_boolean() {
@@ -114,6 +117,7 @@ fn remove_invalid_keywords(schema: &mut Json) {
             (_, inner) => remove_invalid_keywords(inner),
         }
 
+        // The keyword is validated in a schema of its own, so that the mistakes of others do not count against it.
         let alone = Json::from_iter([("$schema", DRAFT_2020_12.into()), (name.as_str(), value.clone())]);
         let is_valid = jsonschema::meta::validate(&alone).is_ok();
         if !is_valid {

@@ -49,6 +49,9 @@ impl FieldReader for Found {
             'X' | 'x' | 'Z' | 'z' | 'V' | 'O' | 'v' => {
                 let end =
                     text.find(|c: char| !(c.is_alphanumeric() || "+-:/_".contains(c))).unwrap_or(text.len());
+
+                // An abbreviation such as PST is read as a fixed offset. `region` is kept besides, because in summer
+                // that abbreviation may mean the region's daylight saving time.
                 self.region = Zone::region_of(&text[..end]);
                 self.zone = Some(match zone::fixed(&text[..end]) {
                     Some(seconds) => Zone::Fixed(seconds),

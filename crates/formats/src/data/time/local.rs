@@ -57,6 +57,9 @@ impl LocalTime {
         let is_simple = self.dialect == Dialect::Simple;
         match letter {
             'G' => (self.year > 0).into(),
+
+            // `y` is the year of the era, so the year 0 is 1 BC. In `SimpleDateFormat`, `u` is the weekday from Monday
+            // as 1, whereas in `DateTimeFormatter` it is the signed year.
             'y' if self.year <= 0 => 1 - self.year,
             'u' if is_simple => (weekday + 6) % 7 + 1,
             'y' | 'u' => self.year,

@@ -63,6 +63,8 @@ impl FieldReader for SimpleFields {
             }
             _ => {
                 let blanks = text.len() - trimmed.len();
+
+                // With `fixed`, the skipped blanks count towards the field's width.
                 let window = if fixed { text.as_bytes().get(blanks..count)? } else { trimmed.as_bytes() };
                 let sign = usize::from(window.starts_with(b"-"));
                 let digits = window[sign..].iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -70,6 +72,9 @@ impl FieldReader for SimpleFields {
                 if matches!(letter, 'y' | 'Y') {
                     self.is_short_year = count <= 2 && sign == 0 && digits == 2;
                 }
+
+                // As a fraction, `.5` is 500 milliseconds, so the digits are padded or cut to three. Otherwise `S` is
+                // a number of milliseconds.
                 if letter == 'S' && self.subsecond == Subsecond::Fraction && digits > 0 {
                     (format!("{number:0<3.3}").parse::<u16>().ok()?.into(), rest)
                 } else {
@@ -97,6 +102,7 @@ fn read_zone(text: &str, is_before_digits: bool) -> Option<(i64, &str)> {
     let named = |length| {
         let (name, rest) = text.split_at_checked(length)?;
         let seconds = match name.to_ascii_uppercase().as_str() {
+            // These three are also regions of the time zone database. Here they stand for their standard offsets.
             "WET" => 0,
             "CET" => 3600,
             "EET" => 7200,
@@ -160,6 +166,8 @@ impl SimpleFields {
             let first_year = Date::from_millis(start)?.year();
             let year = first_year + (self.values[index].1 - first_year).rem_euclid(100);
             self.values[index].1 = year;
+
+            // In the first of the 100 years, a time before `start` belongs to the next century.
             if year == first_year && self.local()? - self.offset * 1000 < start {
                 self.values[index].1 += 100;
             }
