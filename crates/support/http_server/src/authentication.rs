@@ -111,6 +111,7 @@ impl Authenticator {
         let tokens = tokens
             .map_err(|error| Error::Config(error.to_string().replace("sasl.oauthbearer.", "oauthbearer.")))?;
 
+        // The password file is loaded here only to fail early if it is invalid. Each verification loads it again.
         let realm = match (&*method, settings.get("authentication.realm")) {
             ("BASIC", Some(realm)) => PasswordFile::load(realm, SYSTEM).map(|_| Some(realm.to_owned()))?,
             ("BASIC", None) => {
@@ -223,6 +224,8 @@ impl Authenticator {
         };
 
         record(Err(&reason));
+
+        // The delay slows down the guessing of passwords.
         tokio::time::sleep(FAILURE_DELAY).await;
         Err(response)
     }
@@ -264,6 +267,8 @@ impl Authenticator {
                 drop(refreshed);
                 validator.validate(token, now()).map_err(Refusal::Failed)
             }
+
+            // A cluster that requires no login cannot check credentials, so there they are refused below.
             (_, _, _, Some(users)) if users.requires_login() => {
                 users.authenticate(credentials).await.map_err(Refusal::Failed)
             }

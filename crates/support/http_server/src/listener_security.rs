@@ -136,6 +136,9 @@ impl Access {
         let is_https = |url: &str| url.get(..8).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https://"));
         let mut urls: Vec<_> = urls.split(',').map(str::trim).filter(|url| !url.is_empty()).collect();
         let has_key = self.tls_settings.properties().keys().any(|name| name.starts_with("ssl.key"));
+
+        // Without a key, an https address is skipped if a plain one remains to serve. If all addresses are https,
+        // loading the TLS settings reports the error.
         if !has_key && urls.iter().any(|url| !is_https(url)) && urls.iter().any(|url| is_https(url)) {
             tracing::warn!("the https listener is not started, because ssl.keystore.location is not set");
             urls.retain(|url| !is_https(url));
@@ -169,6 +172,7 @@ impl Access {
             bound.map(|result| result.map(|(socket, tls)| (Arc::new(socket), tls))).collect::<Result<_>>()?;
         self.tls = own_tls;
 
+        // A listener on 127.0.0.1 also gets an IPv6 alias, if that can be bound.
         let sockets = std::iter::once(&first).chain(self.more.iter().map(|(socket, _)| &**socket));
         let addresses: Vec<_> = sockets.filter_map(|socket| socket.local_addr().ok()).collect();
         self.bind_aliases(&addresses);

@@ -247,6 +247,7 @@ impl Upload {
         let mut more = match RECEIVED.free.try_acquire_many(missing) {
             Ok(more) => more,
             Err(_) => {
+                // While this body waits, it is counted in `WAITING`, so that slow bodies have to give up their memory.
                 let _waiting = Waiting::start();
                 tokio::select! {
                     biased;

@@ -115,12 +115,16 @@ async fn guard(
         return (StatusCode::NO_CONTENT, cors).into_response();
     }
 
+    // A small HTTP/2 body is read in advance. A stream whose body was never read is reset, and some versions of curl
+    // then drop the response, such as that of a refused login.
     let Some(mut request) = buffer_small_body(request).await else {
         return error(StatusCode::REQUEST_TIMEOUT, "The body of the request did not arrive.");
     };
 
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let authorization = request.headers().get(header::AUTHORIZATION).cloned();
+
+    // A private listener checks its own password instead of a user's login, so it has no login that could be revoked.
     let has_login = password.is_none() && access.login.is_some();
 
     // An open route may be served without a login.
@@ -142,6 +146,8 @@ async fn guard(
     request.extensions_mut().insert(caller.clone());
     request.extensions_mut().insert(access);
     request.extensions_mut().insert(identity.clone());
+
+    // A panic in the handler becomes the status 500. `failpoint` lets a test plant such a panic.
     let response = panics::catch(async {
         panics::failpoint("handler");
         next.run(request).await

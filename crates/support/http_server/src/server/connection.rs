@@ -104,6 +104,7 @@ impl Port {
             }
         });
 
+        // The extended CONNECT method lets a client open a WebSocket over HTTP/2.
         let mut builder = Builder::new(TokioExecutor::new());
         builder.http2().enable_connect_protocol().max_concurrent_streams(self.limits.streams);
         let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(socket), service));
