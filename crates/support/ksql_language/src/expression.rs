@@ -270,6 +270,8 @@ impl<'a> Compiler<'a> {
     /// Checks the types of one expression and compiles it, with one arm for each kind of node.
     fn compile_anew(&mut self, expression: &Expression) -> Result<Compiled> {
         Ok(match expression {
+            // A parameter that is still here is a placeholder without a value or a known type, so it compiles like an
+            // untyped NULL.
             Expression::Null | Expression::Parameter(_) => Compiled::constant(None, Value::Null),
             Expression::Boolean(truth) => Compiled::constant(Some(SqlType::Boolean), Value::Boolean(*truth)),
             Expression::Integer(number) => {
@@ -285,6 +287,8 @@ impl<'a> Compiler<'a> {
             Expression::Slot(slot) => {
                 let slot = *slot;
                 let copy = Compiled::new(self.slots[slot].clone(), move |env| Ok(env.row[slot].clone()));
+
+                // `operand` lets an enclosing expression borrow the column's value instead of cloning it.
                 Compiled { operand: Some(Operand::Slot(slot)), ..copy }
             }
             Expression::Column { source, name, at } => {

@@ -272,6 +272,9 @@ impl Predicate {
                 Column::Partition => number(partition.into()),
                 Column::Offset => number(offset),
                 Column::Time => number(time),
+
+                // A converted column is made for one comparison, such as a time that the record has as text. Its
+                // source column comes earlier, and so is already in the row.
                 Column::Converted(slot, reading) => {
                     reading.apply(self.shapes[*slot], &self.row[*slot], &self.zone)?
                 }

@@ -90,6 +90,7 @@ pub fn split_in(dialect: Option<Dialect>, script: &str) -> Result<Vec<(String, E
     if dialect != Some(Dialect::Standard)
         && let Ok(all) = split(script)
     {
+        // ksqlDB's parser accepts a CREATE TABLE with columns but without WITH or AS. Only standard SQL can run that.
         let is_standard = |text: &str| dialect.is_none() && standard::creates_own_table(text);
         let effect = |(text, effect): (String, Effect)| {
             let effect = if is_standard(&text) { Effect::StandardChange } else { effect };
@@ -115,6 +116,9 @@ pub fn split_in(dialect: Option<Dialect>, script: &str) -> Result<Vec<(String, E
         } else {
             match split(&text) {
                 Ok(statements) => all.extend(statements),
+
+                // A query that ksqlDB's dialect cannot parse may be standard SQL, unless it has syntax such as EMIT
+                // that only ksqlDB has. Then the user should see this error.
                 Err(_) if is_query && dialect.is_none() && !has_ksql_clause(&text) => {
                     all.push((text, Effect::Query));
                 }

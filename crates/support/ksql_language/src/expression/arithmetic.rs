@@ -47,6 +47,8 @@ impl Compiler<'_> {
             return Ok(joined(left.run, right.run));
         }
 
+        // The digits are limited because a product has those of both operands, so nested products would grow without
+        // bound.
         if [from, to]
             .into_iter()
             .filter_map(SqlType::as_decimal)

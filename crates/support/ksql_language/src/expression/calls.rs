@@ -81,6 +81,7 @@ impl Compiler<'_> {
             return Err(Error::statement(format!("the table function {name} is allowed only in SELECT")));
         }
 
+        // `f(*)` is a call without arguments.
         let arguments = if arguments == [Expression::Star] { &[] } else { arguments };
         let mut compiled =
             arguments.iter().map(|argument| self.compile(argument)).collect::<Result<Vec<_>>>()?;
@@ -97,6 +98,9 @@ impl Compiler<'_> {
 
         let kinds: Vec<Option<SqlType>> = compiled.iter().map(|argument| argument.kind.clone()).collect();
         let resolved = functions::resolved(name, &kinds)?;
+
+        // `bounded` makes the cast of a container check the row's budget first, because the cast can enlarge every
+        // item.
         let widened = |(from, to): (&Option<SqlType>, &Option<SqlType>)| -> Option<Cast> {
             let (from, to) = (from.as_ref()?, to.as_ref()?);
             if from == to { None } else { Some(bounded(widen(from, to)?, from, to)) }
@@ -104,6 +108,8 @@ impl Compiler<'_> {
         let casts: Vec<Option<Cast>> = kinds.iter().zip(&resolved.parameters).map(widened).collect();
         let runs: Vec<_> = compiled.into_iter().map(|argument| argument.run).collect();
         let (function, result) = (resolved.function, resolved.result);
+
+        // The function sees the types of its parameters. An argument keeps its own type where the parameter has none.
         let kinds: Vec<Option<SqlType>> =
             resolved.parameters.into_iter().zip(kinds).map(|(wanted, own)| wanted.or(own)).collect();
         let kind = result.clone();

@@ -67,6 +67,8 @@ impl Compiler<'_> {
             return Ok(compiled);
         }
 
+        // The implicit casts are: widening, a literal to text or to another type of number, one struct or array to
+        // another, text to a time, and a date to a timestamp.
         let is_literal = is_literal(expression);
         let fits = cast::widen(kind, wanted).is_some()
             || is_literal && (*wanted == SqlType::String || kind.is_number() && wanted.is_number())

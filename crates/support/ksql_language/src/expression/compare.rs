@@ -84,6 +84,7 @@ impl Compiler<'_> {
             return Err(refused());
         }
 
+        // Numbers of different types are compared as they are, so they need no common type.
         if x == y || x.is_number() && y.is_number() {
             return Ok((left, right));
         }

@@ -206,6 +206,8 @@ pub fn resolve(name: &str, signatures: &[Signature], arguments: &[Option<SqlType
             is_ambiguous = true;
             continue;
         };
+
+        // Numbers of mixed types in a variadic list count as ambiguous, unless one is a DOUBLE and so is the result.
         let is_double = result == SqlType::Double && arguments.contains(&Some(SqlType::Double));
         if mixes && !is_double && arguments.iter().flatten().all(SqlType::is_number) {
             is_ambiguous = true;

@@ -382,6 +382,8 @@ fn masked(
     is_masked: impl Fn(i64, i64) -> bool,
 ) -> Result<Value, EvaluationError> {
     let Some(text) = call.arguments[0].as_str() else { return Ok(Value::Null) };
+
+    // The arguments between the text and the masks are counts of characters, as in `MASK_LEFT(text, count)`.
     if call.arguments[1..masks].iter().any(|count| count.as_i64().is_none_or(|count| count < 0)) {
         return Err(EvaluationError::new("the number of characters is null or negative"));
     }

@@ -99,6 +99,7 @@ impl<'a> Url<'a> {
         let (host, port) = match host_and_port {
             None => (None, None),
             Some(host_and_port) => match host_and_port.rsplit_once(':') {
+                // Only digits are a port, so the last colon of an IPv6 address such as `[::1]` does not start one.
                 Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => {
                     (Some(host), Some(port))
                 }

@@ -158,6 +158,9 @@ pub(super) fn add(condition: &Expression, columns: &mut Vec<Column>, zone: &Zone
             {
                 Reading::Words { is_ordered: !is_equality }
             }
+
+            // SQL timestamps are in UTC, so the literals that are compared with one are converted from the user's
+            // zone.
             None if *zone != UTC && part.parts().into_iter().any(|operand| is_instant(operand, columns)) => {
                 return literals_in_utc(part, zone).map(Some);
             }

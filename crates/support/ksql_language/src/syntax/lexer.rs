@@ -149,6 +149,8 @@ impl Lexer<'_> {
         let start = self.at;
         self.digits();
         let mut has_point = false;
+
+        // A dot before a letter is no decimal point: it separates a name that begins with digits from the next name.
         if self.rest().starts_with('.')
             && !self.rest()[1..].starts_with(|c: char| c.is_alphabetic() || c == '_')
         {

@@ -79,7 +79,8 @@ impl Parser {
                 self.advance();
             }
 
-            // ILIKE is not reserved, so it can also be an alias.
+            // ILIKE is not reserved, so it can also be an alias. It counts as the operator only after NOT, or before a
+            // string.
             if self.is_words("ILIKE") && !negated && !matches!(self.peek_after(1), Token::String(_)) {
                 return Ok(left);
             }
@@ -329,6 +330,7 @@ impl Parser {
     /// Parses a function call. The next two tokens are its name and the opening parenthesis. `at` is the name's offset
     /// in the text.
     fn call(&mut self, name: &str, at: usize) -> Result<Expression> {
+        // LEFT and RIGHT are reserved for joins, but may still name a function.
         if super::RESERVED.contains(&name) && !["LEFT", "RIGHT"].contains(&name) {
             return Err(self.unexpected("an expression"));
         }
@@ -363,6 +365,7 @@ impl Parser {
         };
         self.expect_symbol(")")?;
 
+        // OVER starts a window only before a parenthesis. Otherwise it is left to be read as an alias.
         if *self.peek_after(1) == Token::Symbol("(") && self.words("OVER") {
             return Ok(Expression::Over(Box::new(self.over(name.to_owned(), arguments, At(at))?)));
         }

@@ -32,6 +32,8 @@ impl Parser {
                 self.close_angle()?;
                 Ok(SqlType::map(key, value))
             }
+
+            // The lexer reads `<>` as one token, the operator for inequality.
             "STRUCT" if self.symbol("<>") => Ok(SqlType::Struct([].into())),
             "STRUCT" if self.symbol("<") => {
                 if self.symbol(">") {
