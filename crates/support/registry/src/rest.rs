@@ -59,7 +59,8 @@ pub fn router(registry: SchemaRegistry) -> Router {
         .layer(axum::middleware::from_fn_with_state(REQUEST_MAX, budget_json_body))
         .with_state(registry.clone());
 
-    // The outer router lets the path be rewritten before it is matched.
+    // The outer router lets the path be rewritten before it is matched. `rewrite` removes empty segments and a prefix
+    // `/contexts/{context}`.
     Router::new()
         .fallback_service(routes)
         .layer(axum::middleware::map_request(request::rewrite))

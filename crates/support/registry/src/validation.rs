@@ -155,8 +155,10 @@ impl BatchCheck<'_> {
             return Ok(verdict);
         }
 
-        // A heavy check runs off the runtime's threads. Each lane limits how many checks run at once. A check starts
-        // in the quick lane. If its time there runs out, it starts again in the slow lane.
+        // A heavy check runs off the runtime's threads. It needs a permit of its topic, so that one topic cannot fill
+        // the lanes, and each lane limits how many checks run at once. A check starts in the quick lane. If its time
+        // there runs out, it starts again in the slow lane, and `after` adds up the time that both passes spent in the
+        // same record.
         let of_topic = permits::of_topic(self.topic);
         let _of_topic = acquire(&of_topic, deadline).await?;
         let quick = acquire(&permits::QUICK_LANE, deadline).await?;
@@ -269,6 +271,8 @@ impl Scan<'_> {
             }
         };
 
+        // The schema of each id is looked up once for the batch. It is looked up again if this record is another
+        // message of the same Protobuf schema, which may have another subject.
         let key = (part, frame.map(|frame| frame.id));
         if !self.known.get(&key).is_some_and(|known| known.applies_to(frame)) {
             let rule = SubjectRule { caller: self.check.caller, topic: self.check.topic, part, strategy };

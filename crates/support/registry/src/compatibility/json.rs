@@ -70,6 +70,8 @@ fn compare(
         return compare_keywords(reader, writer, path, roots, depth, problems);
     }
 
+    // A reference means something only within its document, so the key has each document's address besides the
+    // schema's text.
     let pair = [(reader, roots.0), (writer, roots.1)].map(|(schema, (root, _))| format!("{root:p}{schema}"));
     if let Some(known) = progress.pairs.borrow().get(&pair) {
         return problems.extend(known.clone());
@@ -146,7 +148,8 @@ fn compare_keywords(
                 old.iter().any(|wanted| has_type(&new, wanted)) || has_type(&old, new.first().unwrap_or(&""));
             return problem(if narrowed { "TYPE_NARROWED" } else { "TYPE_CHANGED" });
         }
-        // A list of values is a type of its own.
+        // The reader demands a type, and the writer names none. A writer with only a list of values counts as having a
+        // type of its own. One that combines schemas is left to `combinations`.
         (Some(_), None) if combined(old).is_none() => return problem("TYPE_CHANGED"),
         _ => {}
     }
@@ -203,6 +206,7 @@ fn compare_keywords(
         _ => {}
     }
 
+    // `content::compare` checks the properties of objects and the items of arrays.
     content::compare(new, old, path, roots, depth, problems);
     combinations(new, old, path, roots, depth, problems);
 }

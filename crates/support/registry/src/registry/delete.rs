@@ -53,6 +53,8 @@ impl Registry {
 
         let registered = self.version(subject, version, permanent)?;
         let key = Key::Schema { subject: subject.to_owned(), version: registered.version, magic: 1 };
+
+        // The subject must be writable, and no other schema may refer to this version.
         self.check_deletable(registered)?;
         match (permanent, registered.deleted) {
             (true, false) => Err(Error::new(

@@ -92,6 +92,9 @@ impl Registry {
                 ),
             )
         })?;
+
+        // This id is not above the highest, so the schema's own record would not move the allocation on. A record of
+        // its own does.
         Ok((id, Some(record(NEXT_ID, id + 1))))
     }
 

@@ -209,6 +209,9 @@ impl Registry {
         // soft-deleted versions.
         let (id, version) = (request.id.filter(|id| *id > 0), request.version.filter(|version| *version > 0));
         let imports = self.mode(Some(subject)) == Mode::Import;
+
+        // A schema that the subject already has is returned without a write, and so also in read-only mode. A
+        // requested id must be the one that it has, and so must the version of an import.
         if let Ok(found) = self.find(subject, request, false)
             && id.is_none_or(|id| id == found.id)
             && (!imports || version.is_none_or(|version| version == found.version))
@@ -261,6 +264,9 @@ impl Registry {
                     format!("Overwrite new schema with id {id} is not permitted."),
                 ));
             }
+
+            // With `false`, a Protobuf schema is stored as text instead of a Base64 descriptor, if the text can stand
+            // for it.
             None => self.formatted(new.context, &new.definition, false),
         };
 
@@ -282,6 +288,8 @@ impl Registry {
         let value =
             SchemaValue { subject: subject.to_owned(), version, id, definition, contract, deleted: false };
         let change = Change::new(Key::Schema { subject: subject.to_owned(), version, magic: 1 }, &value);
+
+        // The reservation of the id is written before the schema that uses it.
         Ok((value, reservation.into_iter().chain([change]).collect()))
     }
 }

@@ -73,6 +73,8 @@ impl<'a> Resolver<'a> {
             // A primitive type, and a type that is already defined, stays a name.
             let Some(name) = name.filter(|name| !self.defined.contains(name)) else { return Ok(()) };
             *schema = self.available[&name].clone();
+
+            // The definition would inherit the namespace of its new place, so its own is made explicit.
             if namespace_of(&name) != namespace {
                 schema["namespace"] = namespace_of(&name).into();
             }

@@ -84,7 +84,8 @@ fn properties(new: &Schema, old: &Schema, path: &str, compare_part: Compare<'_>,
         }
     }
 
-    // The choices of a combined schema are compared one by one.
+    // A name can be required without being listed as a property. If the writer combines schemas, it may require the
+    // name in each of its choices, and those are compared one by one elsewhere.
     for name in new.get("required").and_then(Json::as_array).into_iter().flatten().filter_map(Json::as_str) {
         if property(new, name).is_none() && !required(old, name) && super::combined(old).is_none() {
             problems.push(format!("REQUIRED_ATTRIBUTE_ADDED at {path}required/{name}"));
