@@ -40,6 +40,8 @@ fn source(file: &FileDescriptor, oneofs: Oneofs) -> String {
         let public = if file.public_dependencies().any(|public| public == other) { "public " } else { "" };
         format!("import {public}{};", quoted(other.name()))
     };
+
+    // The set sorts the imports, so that their order does not change the text.
     lines.extend(file.dependencies().map(import).collect::<std::collections::BTreeSet<_>>());
 
     lines.extend(statements(&file.options()));
@@ -77,6 +79,8 @@ fn block(keyword: &str, name: &str, body: Lines) -> Lines {
 /// declared, or follow its other fields.
 fn message(descriptor: MessageDescriptor, oneofs: Oneofs) -> Lines {
     let mut body = statements(&descriptor.options());
+
+    // A descriptor's ranges exclude their end, whereas those of the text include it.
     body.extend(
         descriptor
             .reserved_ranges()
@@ -98,6 +102,9 @@ fn message(descriptor: MessageDescriptor, oneofs: Oneofs) -> Lines {
         )
     };
     let mut last = Lines::new();
+
+    // The fields are taken from the raw descriptor, which has them in the order of their declaration. A synthetic
+    // oneof only stands for proto3's `optional`.
     for member in descriptor
         .descriptor_proto()
         .field
@@ -173,6 +180,8 @@ fn field(descriptor: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessag
         _ if map.is_some() => "",
         Label::Repeated => "repeated ",
         Label::Required => "required ",
+
+        // In proto2, a member of a oneof has no label. In proto3, `optional` appears only if it was written.
         _ if descriptor.proto3_optional() || syntax == Syntax::Proto2 && descriptor.oneof_index.is_none() => {
             "optional "
         }
@@ -183,6 +192,8 @@ fn field(descriptor: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessag
     let mut options = entries(options, false);
     options.extend(descriptor.default_value.as_ref().map(|value| match kind {
         Kind::String => format!("default = {}", quoted(value)),
+
+        // A descriptor has the default of a `bytes` field already escaped.
         Kind::Bytes => format!("default = \"{value}\""),
         _ => format!("default = {value}"),
     }));
