@@ -109,6 +109,8 @@ impl S3Options {
             .with_virtual_hosted_style_request(self.is_virtual_hosted);
 
         if let Some(endpoint) = self.endpoint.or_else(|| builder.get_config_value(&Key::Endpoint)) {
+            // `address` puts the bucket into the host name for the virtual-hosted style. An IP address implies the
+            // path style.
             let (url, is_virtual_hosted) = address(&endpoint, &self.bucket, self.is_virtual_hosted)?;
             builder = builder
                 .with_allow_http(url.starts_with("http://"))

@@ -158,6 +158,8 @@ pub fn run(
     listener: &TcpListener,
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
+    // Panics unwind on this thread and on those of the runtime, so that they end only this run. Each thread of the
+    // runtime also notifies `panicked`.
     panics::unwind_on_this_thread();
     let panicked = Arc::new(Notify::new());
     let reported = panicked.clone();
@@ -232,6 +234,8 @@ impl Supervised {
 
         let mut backoff = BACKOFF_MIN;
         loop {
+            // On a standby cluster, requests are refused for as long as one of the service's topics is a read-only
+            // mirror.
             if let Err(error) = self.unless_stopped(self.wait_on_standby()) {
                 tracing::warn!(service = self.name, %error, "cannot check whether the service's topics are mirrors");
             }

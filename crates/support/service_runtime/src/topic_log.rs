@@ -143,6 +143,8 @@ async fn follow(
             polled = consumer.poll(Duration::from_secs(3600)) => polled,
             () = wake.notified() => consumer.poll(Duration::ZERO).await,
         };
+
+        // `failpoint` lets a test plant a panic here.
         crate::panics::failpoint("replay");
         if identity.is_replaced() {
             return;

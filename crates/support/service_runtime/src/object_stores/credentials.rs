@@ -66,7 +66,8 @@ pub(super) fn of_profile(variables: &Variables) -> Result<Option<AccessKey>, Con
         match std::fs::read(&path) {
             Ok(bytes) => profile.extend(section(&base::text::decode_lossy(&bytes), name)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            // A service manager may hide the home directory.
+            // A service manager may hide the home directory. So an unreadable file is an error only if the user has
+            // chosen the profile or the file.
             Err(_) if selected.is_none() && !variables.contains_key(variable) => {}
             Err(error) => return Err(ConfigError(format!("cannot read {path}: {error}"))),
         }

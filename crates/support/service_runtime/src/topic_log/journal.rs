@@ -95,6 +95,8 @@ impl Journal {
             }
             written => written?,
         }
+
+        // The topic must still be the one that was replayed, and not a new one of the same name.
         journal.check_topic().await?;
         Ok(journal)
     }
@@ -179,6 +181,8 @@ impl Journal {
         for _ in 0..ATTEMPTS_MAX {
             // Become the writer, and catch up by reading back a mark, which is a record without effect.
             if !is_newest && writer.is_none() {
+                // A topic that was deleted or recreated, or that is a read-only mirror, is refused before the previous
+                // writer is fenced.
                 self.check_topic().await?;
                 crate::topic_log::check_writable(&self.admin, &self.options.topic).await?;
                 *writer = Some(self.producer().await?);
@@ -207,6 +211,8 @@ impl Journal {
             let entries = match decided {
                 Some((answer, entries)) => match self.append(&mut writer, entries).await {
                     Ok(()) => return Ok(answer),
+
+                    // Entries that are too large would fail again, so they are not retried.
                     Err(error) if error.code() == Some(ErrorCode::MESSAGE_TOO_LARGE) => {
                         return Err(error.into());
                     }
