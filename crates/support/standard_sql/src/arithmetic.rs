@@ -156,6 +156,9 @@ fn divide() -> ScalarUDF {
 
     columnar("divide", 2, returns, |call| {
         let kind = call.return_type();
+
+        // The divisor keeps its own decimal places. The dividend gets those of the result, so that the quotient has at
+        // least as many.
         let divisor_type = if kind.is_decimal() {
             &DataType::Decimal256(76, scale(&call.args[1].data_type()))
         } else {
@@ -409,6 +412,9 @@ pub(crate) fn rewrite(expression: Expr, schema: &DFSchema) -> Result<Transformed
         Expr::Negative(operand) if is_integer(&operand) => {
             checked(SUBTRACT, [lit(ScalarValue::new_zero(&operand.get_type(schema)?)?), *operand])
         }
+
+        // A double becomes a decimal by way of the text of its significant digits, which leaves out the artifacts of
+        // its binary form.
         Expr::Cast(mut conversion)
             if conversion.field.data_type().is_decimal()
                 && conversion.expr.get_type(schema)?.is_floating() =>

@@ -115,6 +115,8 @@ fn range(name: &str, condition: &Expr) -> RangeInclusive<i64> {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
             Operator::And => intersection(range(name, left), range(name, right)),
             Operator::Or => hull(range(name, left), range(name, right)),
+
+            // `is_same_value` also accepts a cast of `rowtime` that keeps the instant and its precision.
             _ if is_same_value(left, name) => compared(Some(*op), right),
             _ if is_same_value(right, name) => compared(op.swap(), left),
             _ => UNBOUNDED,

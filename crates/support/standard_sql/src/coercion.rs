@@ -72,6 +72,8 @@ fn unify(mut operands: Vec<&mut Expr>, is_comparison: bool, schema: &DFSchema) {
         return;
     };
 
+    // The first kind of operand that occurs decides. JSON documents are compared by their canonical text, and
+    // intervals by their length, with months of 30 days. Text beside bytes or a boolean is read as that type.
     if kinds.iter().any(json::is_document) {
         let function = if is_comparison { "pg_json_canonical" } else { "pg_json" };
         for operand in operands {
@@ -251,9 +253,11 @@ fn abbreviate_booleans(arguments: &mut [Expr], schema: &DFSchema) -> Result<()> 
 /// `false` if the result is made of them. `compare_by_length` makes intervals compare by their length instead of field
 /// by field.
 fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    // JSON documents have no order, so an expression that orders them is refused.
     check_ordered(ordered_operands(&expression), schema)?;
 
     match &mut expression {
+        // Arrow would take a plain number in the bound of such a frame for months.
         Expr::WindowFunction(call) if lacks_unit(&call.params, schema) => {
             return Err(Error::new("0A000", "RANGE over dates or times needs an INTERVAL").into());
         }
@@ -309,6 +313,9 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
         Expr::ScalarFunction(call) if ["concat", "concat_ws", "format"].contains(&call.name()) => {
             abbreviate_booleans(&mut call.args, schema)?
         }
+
+        // The scale of the result depends on the places, so they become a literal of their final type before other
+        // operands are cast to that result.
         Expr::ScalarFunction(call) if call.name() == "round" && call.args.len() == 2 => {
             fix_places(&mut call.args[1])?
         }

@@ -178,11 +178,14 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
             wrap(&mut binary.right, opaque)
         }
         Expr::InList(list) => {
+            // An IN list compares doubles by their bits, so -0 is turned into 0 on both sides.
             if has_type(&list.expr, DataType::Float64, schema) {
                 for part in list.list.iter_mut().filter(|item| !is_null(item)).chain([&mut *list.expr]) {
                     wrap(part, unsigned_zero);
                 }
             }
+
+            // A list with a null is hidden from the optimizer, whose simplifications of lists ignore nulls.
             if list.list.iter().any(is_null) {
                 wrap(&mut expression, opaque);
             }
@@ -191,6 +194,9 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
         Expr::Between(between) if is_random(&between.expr)? => {
             return Err(Error::unsupported("a random value before BETWEEN").into());
         }
+
+        // The optimizer can turn a comparison of a rounded value into two bounds on its argument, which would evaluate
+        // a random argument twice.
         Expr::ScalarFunction(call)
             if ["floor", "ceil"].contains(&call.name()) && is_random(&call.args[0])? =>
         {
@@ -303,6 +309,8 @@ fn correct_call(expression: &mut Expr, schema: &DFSchema) -> Result<()> {
             wrap(last, |index| greatest(vec![index, lit(0_i64)]));
         }
 
+        // In PostgreSQL a dot also matches a line break. With flags, the pattern is changed only if they are `g` and
+        // `i`, which say nothing about line breaks.
         ("regexp_like" | "regexp_match" | "regexp_count", [_, pattern])
         | ("regexp_replace", [_, pattern, _])
             if has_type(pattern, DataType::Utf8, schema) =>

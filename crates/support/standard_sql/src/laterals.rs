@@ -92,6 +92,8 @@ impl Graft {
                 }
 
                 self.elements = unnested.iter().cloned().map(Expr::Column).collect();
+
+                // The recursion options name the subquery's own columns, which the new plan does not have.
                 let mut options = unnest.options.clone();
                 options.recursions.clear();
                 let arrays = LogicalPlanBuilder::from(project(std::mem::take(&mut self.plan), all)?);

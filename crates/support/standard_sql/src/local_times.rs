@@ -167,6 +167,9 @@ impl Scope<'_> {
                 return self.call(functions::local(), vec![now]);
             }
             ("date_trunc", _) if is_instant(result) => return self.call(functions::truncate(), call.args),
+
+            // `TYPED_LIKE` gives quoted text the type of its second argument. For an instant, the text is read in the
+            // session's zone.
             (TYPED_LIKE, [text, _]) if is_instant(result) => {
                 return self.call(functions::read(), vec![std::mem::take(text)]);
             }

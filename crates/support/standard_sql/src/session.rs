@@ -259,9 +259,14 @@ pub(crate) fn state(
     // Without an object store, no statement can read a file of the server.
     runtime.deregister_object_store(ObjectStoreUrl::local_filesystem().as_ref())?;
 
+    // These planners come before DataFusion's own, so that they get each operator first.
     let mut planners =
         vec![Arc::new(TypedOperators) as _, Arc::new(crate::postgres::json::JsonOperators) as _];
     planners.extend(SessionStateDefaults::default_expr_planners());
+
+    // `for_planning` returns DataFusion's functions with the result types that stored plans rely on, and `bounded`
+    // limits the size of their results. `ForgetDependencies` removes the functional dependencies that DataFusion
+    // derives for each relation.
     let mut state = SessionStateBuilder::new()
         .with_config(config(limits, goal, row_bytes))
         .with_runtime_env(runtime)

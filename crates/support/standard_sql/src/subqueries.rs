@@ -216,6 +216,9 @@ impl Rewriter {
         let mut host = Host::of(&plan);
         let plan = plan.map_expressions(|expression| {
             let name = names.save(&expression);
+
+            // Each condition of a filter's AND is rewritten on its own, because DataFusion can itself join a subquery
+            // that is a whole condition.
             let parts = if host.is_filter { split_conjunction_owned(expression) } else { vec![expression] };
             let parts =
                 parts.into_iter().map(|part| self.expression(part, &mut host)).collect::<Result<Vec<_>>>()?;

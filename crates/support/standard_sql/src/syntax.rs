@@ -96,7 +96,8 @@ impl Statement {
         while parser.consume_token(&Token::SemiColon) {}
         parser.expect_token(&Token::EOF)?;
 
-        // The complexity is checked first, because the later steps copy parts of the tree.
+        // The complexity is checked first, because the later steps copy parts of the tree. TUMBLE and HOP then become
+        // subqueries, so that the resolver finds their tables like any others.
         walk(&mut query, complexity::Meter::default())?;
         walk(&mut query, window_tables::Rewriter)?;
         let relations::Resolver { found: relations, functions, table_uses, .. } =

@@ -211,6 +211,9 @@ impl Scope<'_> {
                 self.compare(vec![&mut between.expr, &mut between.low, &mut between.high])
             }
             Expr::InList(list) => self.compare(list.list.iter_mut().chain([&mut *list.expr]).collect()),
+
+            // The result of MIN or MAX then has the prefix too. `remove_sort_prefixes` takes it off above the
+            // operator.
             Expr::AggregateFunction(call) if is_extreme(call.func.name()) => {
                 self.make_sortable(&mut call.params.args)
             }

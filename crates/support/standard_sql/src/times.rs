@@ -300,6 +300,8 @@ impl ExprPlanner for TypedOperators {
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
         use BinaryOperator::{Divide, Eq, Gt, GtEq, Lt, LtEq, Minus, Modulo, Multiply, NotEq, Plus};
+
+        // DataFusion may find no common type for a 128-bit and a 256-bit decimal, so both get the larger size first.
         if matches!(raw.op, Plus | Minus | Multiply | Modulo | Eq | NotEq | Lt | LtEq | Gt | GtEq) {
             let kinds = [&raw.left, &raw.right].map(|side| side.get_type(schema).unwrap_or(DataType::Null));
             widen_decimals([&mut raw.left, &mut raw.right], &kinds);
@@ -345,12 +347,18 @@ impl ExprPlanner for TypedOperators {
             }
             Multiply if is_interval(&a) && b.is_numeric() => multiply().call(vec![raw.left, raw.right]),
             Multiply if is_interval(&b) && a.is_numeric() => multiply().call(vec![raw.right, raw.left]),
+
+            // As in PostgreSQL, text that is added to a timestamp is an interval, whereas text that is subtracted from
+            // a time has that time's type.
             Plus if matches!(a, DataType::Timestamp(..)) && b.is_string() => {
                 raw.left + read_interval(raw.right, schema)?
             }
             Minus if matches!(a, DataType::Timestamp(..) | DataType::Date32) && is_text(&raw.right) => {
                 raw.left - raw.right.cast_to(&a, schema)?
             }
+
+            // A quotient gets more decimal places than DataFusion would give it. `wide_product` applies only if the
+            // places of a product would leave too few digits for its whole part.
             Divide if a.is_numeric() && b.is_numeric() => quotient([raw.left, raw.right], [&a, &b]),
             Multiply if let Some(product) = wide_product([&raw.left, &raw.right], [&a, &b]) => product,
             Divide if is_interval(&a) && b.is_numeric() => divide_interval().call(vec![raw.left, raw.right]),

@@ -95,6 +95,8 @@ pub(crate) fn values(array: &dyn Array, times: Times) -> Result<Vec<Value>> {
                 Value::decimal(Decimal::new(unscaled, *scale as u32))
             }))
         }
+
+        // Other decimals, such as those of 256 bits, are converted by way of their text.
         (_, SqlType::Decimal { .. }) => {
             let texts = cast(array, &DataType::Utf8)?;
             map_rows(&|row| {

@@ -136,17 +136,27 @@ pub fn plan(
     let marked = clock::mark_lower_bounds(written.clone(), environment)?;
     let analyzed = state.analyzer().execute_and_check(marked, state.config_options(), |_, _| {})?;
     let (marked, clocks) = clock::mark_comparisons(analyzed)?;
+
+    // The guards keep a condition that can fail from being evaluated too early. They come after the optimizer, which
+    // would undo them.
     let optimized = crate::guards::apply(state.optimizer().optimize(marked, &state, |_, _| {})?)?;
+
+    // The user is told that the view is computed in this session's time zone, for all its readers.
     if environment.notes.has(Note::UsesTimeZone) {
         environment.notes.add(Note::KeepsTimeZone);
     }
 
     let columns = columns(&written, &optimized, names)?;
     let mut plan = lowering::lower(&optimized, &clocks, lateness.map(|lateness| lateness.micros))?;
+
+    // `share` lets equal parts of the plan be computed once, which `lateness::apply` relies on: it needs a plan that
+    // scans each input once.
     plan.operators = sharing::share(plan.operators);
     if let Some(lateness) = lateness {
         lateness::apply(&mut plan, lateness.emits_on_close)?;
     }
+
+    // References let a join store less. The version is the least that can describe the finished plan.
     references::add(&mut plan.operators);
     plan.version = plan.needed_version();
 

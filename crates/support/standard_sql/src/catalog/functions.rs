@@ -279,6 +279,7 @@ fn describing_functions(catalog: &Arc<Catalog>) -> Vec<ScalarUDF> {
         by_row("format_type", 1, SqlType::String, move |row| {
             text(as_oid(&row[0]).and_then(|oid| format_type(oid, row.get(1).and_then(Value::as_i64))))
         }),
+        // PostgreSQL shows the OID 0, which stands for no function, as `-`.
         by_row("regproc", 1, SqlType::String, |row| {
             Ok(Value::text(if as_oid(&row[0]) == Some(0) {
                 "-".to_owned()

@@ -287,6 +287,8 @@ pub(super) fn parse(text: &str, pattern: &str) -> Result<i64> {
         match part {
             Part::Text(expected) => {
                 for expected in expected.chars() {
+                    // A letter or digit of the pattern skips any one character. A separator skips only another
+                    // separator, so that it never takes a digit of the next field.
                     let skips = |letter: char| expected.is_alphanumeric() || !letter.is_alphanumeric();
                     rest = rest.strip_prefix(skips).unwrap_or(rest);
                 }

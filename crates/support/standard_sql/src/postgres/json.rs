@@ -339,6 +339,7 @@ pub(super) fn definitions() -> Vec<Definition> {
             |call| call.elements(unquoted),
         ),
         strict("pg_json_array_elements", 1..=1, elements_type, |call| {
+            // A SQL array of nested values is already a list of its elements, and is returned as it is.
             if *call.result == call.types[0] { Ok(call.values[0].clone()) } else { call.elements(document) }
         }),
     ]

@@ -163,5 +163,7 @@ pub(super) fn parse(text: &str, pattern: &str) -> Result<String> {
     if number.trim_matches('.').is_empty() {
         return Err(Error::new("22P02", format!("invalid input syntax for type numeric: \"{text:.100}\"")));
     }
+
+    // The leading zero makes a number such as `.5` complete.
     Ok(format!("{}0{}", if is_negative { "-" } else { "" }, number.trim_end_matches('.')))
 }

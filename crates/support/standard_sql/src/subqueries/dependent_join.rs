@@ -120,6 +120,8 @@ impl Rewriter {
             checked_value().call(vec![ident(rows), ident(value)])
         };
 
+        // The domain has the distinct values of the outer columns. The aggregate is computed for each of them, and a
+        // left join gives each outer row the result for its values.
         let domain = self.domain(input, outer)?;
         let results = self.push_down(&domain, aggregate(inner, Vec::new(), calls)?)?;
         *joined = left_join(std::mem::take(joined), results, (outer.to_vec(), domain.columns))?;
@@ -205,6 +207,8 @@ impl Rewriter {
             LogicalPlan::Distinct(Distinct::All(input)) => {
                 LogicalPlan::Distinct(Distinct::All(Arc::new(below(input)?)))
             }
+
+            // The alias also qualifies the domain's columns, so a projection gives those their own names back.
             LogicalPlan::SubqueryAlias(alias) => {
                 let qualified: Vec<_> =
                     domain.columns.iter().map(|column| column.with_relation(alias.alias.clone())).collect();
@@ -225,6 +229,9 @@ impl Rewriter {
                 .unnest_columns_with_options(unnest.exec_columns, unnest.options)?
                 .build()?,
             LogicalPlan::Limit(limit) => self.limit(domain, limit)?,
+
+            // The domain goes into the side that uses outer columns, and only if the join cannot fill that side with
+            // nulls.
             LogicalPlan::Join(mut join)
                 if matches!(join.join_type, JoinType::Inner | JoinType::Left)
                     && outer_columns(&join.right).is_empty() =>

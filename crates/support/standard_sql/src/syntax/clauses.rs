@@ -213,6 +213,8 @@ impl VisitorMut for Rewriter {
                 name_column(alias, &function);
                 if function == "generate_series" {
                     *name = ObjectName::from(vec![Ident::new(function)]);
+
+                    // `SERIES_BOUND` converts each argument to a type that DataFusion's `generate_series` accepts.
                     for argument in positional(&mut arguments.args) {
                         *argument =
                             template(&format!("{}(_)", crate::arithmetic::SERIES_BOUND), [take(argument)]);

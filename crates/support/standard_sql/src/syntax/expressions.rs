@@ -84,6 +84,8 @@ fn show_reference(value: &mut Expr) {
 /// SQL, and puts the given expressions in the places of its underscores.
 fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
     Ok(Some(match kind {
+        // A type such as `regclass` has the ids of catalog objects. A cast to it becomes a call of the function of the
+        // same name.
         _ if let Some(name) = reference_type(kind) => template(&format!("{name}(_)"), [take(value)]),
         DataType::Varchar(Some(CharacterLength::IntegerLength { length, .. }))
         | DataType::CharacterVarying(Some(CharacterLength::IntegerLength { length, .. }))
@@ -110,6 +112,8 @@ fn rewrite_cast(value: &mut Expr, kind: &DataType) -> Result<Option<Expr>> {
         DataType::Numeric(ExactNumberInfo::None) | DataType::Decimal(ExactNumberInfo::None) => {
             template(&format!("{NUMERIC}(_)"), [take(value)])
         }
+
+        // `oid::regclass::text` must give the object's name instead of its OID.
         DataType::Text | DataType::Varchar(None) => {
             show_reference(value);
             return Ok(None);
@@ -288,6 +292,9 @@ fn build_json(call: &mut Function, function: &str) -> Result<Expr> {
 /// `unnest` of an array.
 fn rewrite_added_call(call: &mut Function) -> Result<Option<Expr>> {
     let name = last_name(&call.name).replace("jsonb_", "json_");
+
+    // `narrow` makes a small integer literal an INTEGER, as in PostgreSQL, where DataFusion would make it a BIGINT. A
+    // quoted step is an interval.
     if name.trim_start_matches("pg_") == "generate_series" {
         arguments(call).into_iter().for_each(narrow);
         if let [_, _, step] = &mut arguments(call)[..]
@@ -307,6 +314,7 @@ fn rewrite_added_call(call: &mut Function) -> Result<Option<Expr>> {
     Ok(Some(match (&*name, &mut arguments(call)[..]) {
         ("_pg_expandarray", [array]) => template("unnest(pg_numbered(_))", [take(array)]),
         ("generate_subscripts", [array, dimension]) => {
+            // Subscripts start at 1, except in the vectors of `pg_index`, where they start at 0.
             let first = i32::from(!counts_from_zero(array));
             let text =
                 format!("unnest(pg_generate_series({first}::INT, (array_length(_, _) + {first} - 1)::INT))");
@@ -393,6 +401,9 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
             values.iter_mut().for_each(|value| **value = cast(take(value), DataType::Float8));
             None
         }
+
+        // `type_literals` gives quoted text the type of another argument. `narrow` makes a small integer literal an
+        // INTEGER, as in PostgreSQL, where DataFusion would make it a BIGINT.
         ("coalesce" | "nullif" | "greatest" | "least" | "abs" | "to_hex", values) => {
             type_literals(values);
             values.iter_mut().for_each(|value| narrow(value));
@@ -403,9 +414,13 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
         | ("regexp_split_to_array", [_, _, _]) => {
             return Ok(Some(renamed(call, &format!("pg_{name}"))));
         }
+
+        // DataFusion lacks the long units: decade, century and millennium.
         ("date_trunc", [unit, _]) if as_string(unit).and_then(long_unit).is_some() => {
             return Ok(Some(renamed(call, "pg_date_trunc")));
         }
+
+        // PostgreSQL pads Base64, which DataFusion does only under this name.
         ("encode", [_, format]) if as_string(format) == Some("base64") => {
             **format = string("base64pad");
             None
@@ -476,6 +491,8 @@ impl Rewriter<'_> {
         }
 
         match operator {
+            // `narrow` makes a small integer literal an INTEGER, as in PostgreSQL, where DataFusion would make it a
+            // BIGINT.
             Plus | Minus | Multiply | Divide | Modulo => [left, right].into_iter().for_each(narrow),
 
             // The quoted path of `#>` or `#>>`, such as `'{a,b}'`, becomes an array of keys. Any other operand stays
@@ -554,6 +571,7 @@ impl Rewriter<'_> {
     /// perhaps with changed operands. The flag of `in_list` chooses NOT IN.
     fn rewrite(&self, expression: &mut Expr) -> Result<()> {
         let new = match expression {
+            // `current_schema` and `current_role` are functions that are written without parentheses.
             _ if is_session_value(expression) => Some(template(&format!("{expression}()"), [])),
             _ if let Some(fields) = super::row_comparisons::compare_rows(expression)? => Some(fields),
             Expr::Function(call) => self.call(call)?,
@@ -578,6 +596,8 @@ impl Rewriter<'_> {
             {
                 Some(large_number(text)?)
             }
+
+            // Arrow cannot read an interval such as `1:30:00`, so that is written in words.
             Expr::Interval(interval)
                 if interval.leading_field.is_none()
                     && let Some(text) = as_string(&interval.value) =>
@@ -610,6 +630,8 @@ impl Rewriter<'_> {
             }
             Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right } => in_list(left, right, true)?,
             Expr::Extract { field, expr, .. } => Some(date_part(&field.to_string(), take(expr))),
+
+            // Text is always compared by its bytes, which is what these three collations mean here.
             Expr::Collate { expr, collation }
                 if ["default", "C", "POSIX"].contains(&&*last_name(collation)) =>
             {

@@ -140,6 +140,9 @@ fn rewrite_factor(factor: &mut TableFactor, has_left: bool, series: StreamedSeri
             .map(|(array, alias)| SelectItem::ExprWithAlias { expr: template("unnest(_)", [array]), alias })
             .collect();
     });
+
+    // The subquery is LATERAL only if its arguments use columns, and there are earlier tables that these can belong
+    // to.
     *factor = TableFactor::Derived {
         lateral: has_left && is_correlated,
         subquery,

@@ -136,6 +136,9 @@ impl<'a> Expander<'a> {
     fn factor(&mut self, factor: &mut TableFactor, input: &mut Input) -> Result<Columns> {
         let layout = table_name(factor).map(|(schema, name)| self.environment.column_names(schema, name));
         let key = table_name(factor).and_then(|(schema, name)| self.environment.key(schema, name));
+
+        // A table's key is recorded with the position that the table is about to get. Grouping by that key later
+        // allows the table's other columns.
         input.keys.extend(key.map(|key| (input.tables.len(), key)));
 
         let (alias, table, mut names) = match factor {
@@ -441,6 +444,9 @@ fn resolve_order(query: &mut Query, input: &Columns) {
             uses_alias |= matches!(part, Expr::Identifier(_))
                 && column_name(part).is_some_and(|name| names.contains(&name))
         });
+
+        // A key that equals an item becomes that item's position. Any other becomes a hidden column, unless it uses a
+        // name of the result, or DISTINCT would compare the hidden column too. Such a key is left to DataFusion.
         if let Some(index) = items.iter().position(|item| item == key) {
             *key = Expr::value(Value::Number((index + 1).to_string(), false));
         } else if !uses_alias && matches!(select.distinct, None | Some(Distinct::All)) {

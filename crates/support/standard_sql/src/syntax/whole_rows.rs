@@ -61,6 +61,9 @@ pub(super) fn rewrite_json_arguments(
         let members = members.iter().flat_map(|(key, value)| [string(shown_name(key)), value.clone()]);
         let object =
             call(json_builders::ROW, members.map(|part| FunctionArg::Unnamed(part.into())).collect());
+
+        // Without a join, no row can be missing. With one, the object is null unless the table's constant column shows
+        // that it has a row.
         if !has_joins {
             return Some(object);
         }

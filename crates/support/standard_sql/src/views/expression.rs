@@ -329,6 +329,8 @@ impl Evaluator {
     /// # Errors
     /// An expression that this version cannot evaluate.
     pub fn new(expressions: &[Expression], input: &[Type], results: &[Type]) -> Result<Self> {
+        // An expression that only copies a column of the right type needs no evaluation. So only the columns that the
+        // other expressions use are converted to Arrow.
         let computed = expressions
             .iter()
             .zip(results)

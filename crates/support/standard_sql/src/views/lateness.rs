@@ -339,6 +339,8 @@ fn never_final() -> Error {
 /// Adds the watermarks and the expiries to a plan that scans each input once. With `emits_on_close`, the plan then
 /// publishes only final rows.
 pub(super) fn apply(plan: &mut Plan, emits_on_close: bool) -> Result<()> {
+    // The candidates are the timestamps by which an operator groups or joins. Each stream gets one event time from
+    // them, preferably that of a window.
     let mut search = Search::new(&plan.operators);
     let candidates = search.candidates();
     search.choose_times(&candidates);
@@ -368,6 +370,8 @@ pub(super) fn apply(plan: &mut Plan, emits_on_close: bool) -> Result<()> {
     for (expiry, candidate) in expiries {
         let operator = &mut operators[candidate.id];
         operator.expiries.resize(operator.inputs.len(), None);
+
+        // If several candidates give a side an expiry, the first one stays.
         operator.expiries[candidate.side].get_or_insert(expiry);
     }
 

@@ -258,6 +258,9 @@ impl Lowering<'_> {
             LogicalPlan::Subquery(_) => return Err(refused("LATERAL")),
             other => return Err(refused(other.display())),
         };
+
+        // An operator's columns may have other types than DataFusion's plan declares, and the operators above rely on
+        // the declared ones.
         self.cast(lowered, schema)
     }
 

@@ -55,6 +55,7 @@ impl Properties {
             Step::Join(join) => join_keys(join, inputs[0], inputs[1]),
         };
 
+        // The number of keys is limited, because joins multiply those of their inputs.
         keys.truncate(KEYS_MAX);
         for key in &mut keys {
             key.sort_unstable();
@@ -63,11 +64,14 @@ impl Properties {
 
         // A step retracts if a later input row can take back a row that it has already emitted.
         let retracts = match step {
+            // An aggregate without calls is a DISTINCT: a group's row never changes once it is emitted.
             Step::Aggregate(calls) => !calls.is_empty(),
             Step::Join(join) => !matches!(join.kind, JoinKind::Inner | JoinKind::Semi),
             Step::TopN(_) | Step::Window(_) | Step::Recent { .. } | Step::Clock(_) => true,
             _ => false,
         };
+
+        // Twins are pairs of columns that determine each other, such as the start and the end of a window.
         Self {
             width,
             keys,

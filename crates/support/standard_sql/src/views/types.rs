@@ -231,6 +231,9 @@ impl Type {
     pub fn import(&self, value: &Value) -> Option<Value> {
         Some(match (self, value) {
             (_, Value::Null) => Value::Null,
+
+            // A source with exact times gives a timestamp as a struct around its microseconds, which `exact_micros`
+            // reads.
             (Self::Timestamp(..), _) if let Some(micros) = crate::batch::exact_micros(value) => {
                 Value::Bigint(micros)
             }
@@ -326,6 +329,9 @@ impl Type {
             }
             _ => array(values, &source_type(&kind))?,
         };
+
+        // The array was built in the nearest type, such as microseconds for any timestamp. The cast gives it the exact
+        // one.
         cast(&built, &kind)
     }
 }

@@ -97,6 +97,10 @@ impl Lowering<'_> {
         let mut condition = None;
         if let Some(filter) = &join.filter {
             let lowered = condition.insert(Expression::of(filter, &schemas[0].join(schemas[1])?)?);
+
+            // The left side may have gained key columns, so the condition's columns of the right side move up.
+            // `prepare_condition` lets the sides compute the comparisons with the clock, and the times by which their
+            // rows expire.
             lowered.shift_columns(left_width, self.width(left) - left_width);
             self.prepare_condition(&mut sides, lowered)?;
         }

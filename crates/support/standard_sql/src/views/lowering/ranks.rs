@@ -36,6 +36,8 @@ pub(super) fn upper_bound(condition: &Expr, schema: &DFSchema) -> Option<(usize,
         Some(bound) => (&**left, *op, bound),
         None => (&**right, op.swap()?, left.as_literal()?),
     };
+
+    // Type coercion may have cast the column to another integer type, which does not change the bound.
     while let Expr::Cast(cast) = value
         && cast.field.data_type().is_integer()
     {
