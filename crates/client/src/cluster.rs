@@ -95,6 +95,7 @@ impl Cluster {
         endpoint_type: EndpointType,
     ) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
+            // Each timeout and backoff is capped, so that adding it to an `Instant` cannot overflow.
             options.clamp_durations();
             if options.bootstrap_servers.is_empty() {
                 return Err(Error::Invalid("No bootstrap servers given (bootstrap.servers).".to_owned()));

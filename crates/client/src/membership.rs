@@ -127,6 +127,9 @@ impl GroupMember {
                 protocols: protocols.iter().map(protocol).collect(),
                 ..Default::default()
             };
+
+            // The coordinator may hold the request for the whole rebalance timeout, so the client waits a little
+            // longer.
             let time = self.options.rebalance_timeout.saturating_add(JOIN_GROUP_TIMEOUT_LAPSE);
             let response = self.call_coordinator(&request, time, |response| response.error_code).await?;
 

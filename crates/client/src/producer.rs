@@ -117,6 +117,9 @@ impl Producer {
         transactional_id: Option<String>,
     ) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
+            // A compression level may have been set before its codec was chosen, so it is applied only now.
+            // `clamp_durations` caps the timeouts, and `validated` returns whether the options allow and ask for
+            // idempotence.
             options.apply_compression_level();
             let crate::Secured { mut options, security, .. } = options;
             options.clamp_durations();

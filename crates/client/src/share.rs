@@ -233,6 +233,8 @@ impl ShareConsumer {
             return Ok(renewed);
         }
 
+        // While the guard lives, the fetcher may fetch for this poll. Dropping it, also on cancellation, ends that
+        // demand.
         let shared = self.shared.clone();
         let _polling = PollGuard(&shared);
         loop {
@@ -246,6 +248,8 @@ impl ShareConsumer {
                 }
                 state.poll(Instant::now())
             };
+
+            // The fetcher is woken to send the acknowledgements, and a fetch if no records were buffered.
             shared.work.notify_one();
 
             if let Some((delivery, records)) = taken? {

@@ -135,6 +135,9 @@ impl crate::Secured<ProducerOptions> {
         if id.is_empty() {
             return Err(TransactionError::Fatal(Error::Invalid("transactional.id is empty".to_owned())));
         }
+
+        // A transaction needs the producer ID and sequence numbers of idempotence, so options that rule it out are
+        // refused.
         self.idempotence = Some(true);
 
         let timeout_ms = i32::try_from(self.transaction_timeout.as_millis()).unwrap_or(i32::MAX);
@@ -304,6 +307,7 @@ impl TransactionalProducer {
             return Ok(());
         }
 
+        // An abort fails the batches that are still queued, so the flush below waits only for those in flight.
         if !committed {
             self.state = TransactionState::Aborting;
             self.producer.abort_queued_batches();
@@ -326,6 +330,9 @@ impl TransactionalProducer {
         let response = self.producer.cluster().retry(action, || async {
             call_coordinator(coordinator, &request, |response| response.error_code).await
         });
+
+        // A retriable error keeps the state, so that the call can be repeated. `fail` records any other error in the
+        // state.
         let response = response.await.map_err(|error| self.state.fail(error))?;
 
         self.on_ended(committed);
@@ -479,7 +486,7 @@ impl Transaction<'_> {
 
         if let Some(group) = consumer.group_metadata() {
             // TxnOffsetCommit has no topic IDs, so these offsets would apply to a re-created topic. Fresh metadata
-            // shows which to leave out.
+            // shows which to leave out. An offset is kept if either the current ID or the polled one is unknown.
             let cluster = consumer.cluster();
             cluster.retry("asking for metadata", || cluster.force_refresh()).await?;
             let metadata = cluster.metadata();

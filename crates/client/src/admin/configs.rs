@@ -183,6 +183,7 @@ impl Admin {
                 validate_only: false,
             };
 
+            // A request about one broker goes to that broker. Any broker can answer for the other resources.
             let response =
                 self.send_config_request("altering configs", resource_type, name, &request).await?;
 

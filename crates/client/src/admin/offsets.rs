@@ -200,6 +200,8 @@ async fn list_offsets_on_leader(
             listed.insert(partition.clone(), Err(Error::Unsupported(text)));
             continue;
         }
+
+        // With the cached leader epoch, the broker can refuse the request if its own epoch for the partition differs.
         let epoch = metadata.partition(partition).map_or(LeaderEpoch::NONE, |row| row.leader_epoch);
         topics.entry(&partition.topic).or_default().push(ListOffsetsPartition {
             partition_index: partition.partition.0,

@@ -117,6 +117,8 @@ impl Fetcher {
         let metadata = self.cluster.metadata();
         let prefetch_bytes = self.options.max_partition_fetch_bytes;
         let plan = self.shared.state().plan(now, &metadata, prefetch_bytes);
+
+        // A `poll` that waits for records is woken, so that it can return the error.
         if plan.has_new_error {
             self.shared.application_wakeup.notify_waiters();
         }
@@ -178,6 +180,7 @@ impl Fetcher {
             broker_state.connection.as_ref().filter(|connection| !connection.is_broken()).cloned();
         let (event_sender, cluster) = (self.event_sender.clone(), self.cluster.clone());
         let Some(connection) = connection else {
+            // A new connection starts a new fetch session, so its first Fetch is a full one.
             broker_state.session = FetchSessionHandler::default();
             tokio::spawn(async move {
                 let _ =
@@ -313,6 +316,8 @@ impl Fetcher {
 
         let mut state = self.shared.state();
         for (partition, version) in requested {
+            // The initial position follows `auto.offset.reset`, except that `latest` does not skip the records of a
+            // re-created topic or an added partition.
             let initial = state.initial_position(&partition, self.options.auto_offset_reset);
             let Some(assigned) = state.partitions.get_mut(&partition) else { continue };
             if assigned.version != version {
@@ -322,6 +327,8 @@ impl Fetcher {
 
             match committed.as_ref().map(|all| all.get(&partition).cloned().flatten()) {
                 Ok(Some(committed)) => {
+                    // `move_to` clears both epochs, so they are set after it. The next Fetch carries the committed
+                    // epoch, by which the broker detects a log that was truncated since the commit.
                     assigned.move_to(Position::At(committed.offset), version);
                     assigned.position_epoch = committed.leader_epoch;
                     assigned.last_fetched_epoch = committed.leader_epoch;
@@ -378,6 +385,8 @@ impl Fetcher {
                 tracing::warn!(%node, %error, "fetch failed");
                 broker_state.session.reset_to_full_fetch();
                 broker_state.not_before = Some(Instant::now() + broker_state.backoff.next());
+
+                // Partitions that used this broker as their preferred read replica go back to their leader.
                 self.shared.state().clear_preferred_replica_on(node);
                 if !error.retriable() {
                     self.fail_partitions(&requested, &error);
@@ -494,6 +503,8 @@ impl Fetcher {
             ErrorCode::NONE if row.preferred_read_replica >= 0 => {
                 let (preferred_replica, now) = (NodeId(row.preferred_read_replica), Instant::now());
                 assigned.set_preferred_replica(preferred_replica, now + self.options.client.metadata_max_age);
+
+                // If the metadata lacks that broker, the partition backs off while the metadata is refreshed.
                 let is_unknown = !self.cluster.metadata().brokers.contains_key(&preferred_replica);
                 assigned.not_before = is_unknown.then(|| now + self.options.client.retry_backoff);
                 is_unknown

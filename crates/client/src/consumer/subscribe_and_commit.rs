@@ -210,6 +210,8 @@ impl Consumer {
         let committed = self.commit_before_leaving(deadline).await;
         let partitions: BTreeSet<_> = self.assignment().into_iter().collect();
         let listener_result = if subscribed && !partitions.is_empty() {
+            // If the consumer is no longer a member, its partitions may already have other owners, so the listener is
+            // told that they are lost.
             let is_member =
                 matches!(group.with_member(|member| member.status()), MemberStatus::Member { .. });
             let event =
@@ -229,6 +231,8 @@ impl Consumer {
         if subscribed {
             group.update_member(|member| member.leave(membership));
             loop {
+                // The future is created before the check, so that a wakeup between the check and the wait is not
+                // missed.
                 let application_wakeup = self.shared.application_wakeup.notified();
                 if group.with_member(|member| member.has_left())
                     || timeout_at(deadline, application_wakeup).await.is_err()
@@ -395,6 +399,7 @@ impl Consumer {
             listener_result = listener_result.and(result);
         }
 
+        // A listener's error is returned only now, so that it does not keep the remaining events from running.
         listener_result?;
         group.with_member(|member| member.failure()).map_or(Ok(true), Err)
     }

@@ -318,6 +318,9 @@ impl SubscriptionState {
                     plan.committed.push((partition.clone(), assigned.version));
                 }
                 Position::Unresolved(_) | Position::Committed => {}
+
+                // `omitted` lists the brokers from which a partition is left out for now. The fetcher keeps their
+                // Fetch requests short, so that the partition can soon join one.
                 Position::At(_) if assigned.paused || assigned.buffered >= prefetch_bytes as usize => {
                     plan.omitted.push(assigned.source(leader, now, metadata));
                 }

@@ -50,6 +50,9 @@ impl GroupMember {
         let version = connection.version_of::<OffsetCommitRequest>()?.min(LAST_VERSION_WITH_NAMES);
         let time = self.cluster.options().request_timeout;
         let response = connection.call_as(version, &request, time).await;
+
+        // After a failed request or a moved coordinator, `mark_unknown` makes the next request look the coordinator up
+        // again.
         let response = response.inspect_err(|_| self.coordinator.mark_unknown(node))?;
 
         let mut rows = response.topics.iter().flat_map(|topic| &topic.partitions);

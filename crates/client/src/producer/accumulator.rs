@@ -173,13 +173,18 @@ impl RecordAccumulator {
         let delivery = batch.push(record, timestamp, callback);
         let is_full = batch.size() >= settings.batch_size;
 
-        // Only records without a key and a partition count towards switching the sticky partition.
+        // Only records without a key and a partition count towards switching the sticky partition. The partitioner
+        // prefers to switch when a batch has been filled, so that no half-empty batch is left behind. A new batch
+        // behind another one counts as that too.
         if record.partition.is_none() && record.key.is_none() {
             let bytes = batch.size() - size_before;
             let queues = self.topics.get_mut(&topic.name).expect("add_queues registered the topic");
             let has_filled_a_batch = is_full || (is_new_batch && queued > 1);
             queues.sticky.appended(bytes, has_filled_a_batch, settings.batch_size);
         }
+
+        // The sender is woken for a new batch, whose linger deadline it does not know yet, and for a full one, which
+        // is ready to be sent.
         Ok(AppendResult { delivery, wake: is_new_batch || is_full })
     }
 
@@ -249,8 +254,9 @@ impl RecordAccumulator {
                 continue;
             }
 
-            // The first batch must be due. `ready_at` returns `None` while that batch must wait for the response to
-            // another.
+            // A changed topic ID means a re-created topic, for which `set_topic_id` restarts the sequence numbers
+            // outside a transaction. Then the first batch must be due. `ready_at` returns `None` while that batch must
+            // wait for the response to another.
             queue.set_topic_id(metadata.topic_id(&queue.partition.topic), &self.settings);
             let front = &queue.queued[0];
             plan.wake_at(front.created + self.settings.delivery_timeout);
@@ -263,7 +269,8 @@ impl RecordAccumulator {
                 None => continue,
             }
 
-            // The leader must be known, and must have room in this request and on its connection.
+            // The leader must be known, and must have room in this request and on its connection. The first batch of a
+            // request is taken whatever its size, because it would otherwise never be sent.
             let Some(leader) = metadata.leader(&queue.partition) else {
                 plan.unknown_leader = true;
                 continue;

@@ -148,6 +148,7 @@ impl ProducerOptions {
             "batch.size" => self.batch_size = parse(name, value)?,
             "linger.ms" => self.linger = parse_ms(name, value)?,
             "compression.type" => {
+                // Naming the codec that is already selected keeps its level.
                 let codec: CompressionType = parse(name, value)?;
                 if self.compression.compression_type() != codec {
                     self.compression = Compression::with_default_level(codec);
@@ -160,6 +161,8 @@ impl ProducerOptions {
             "max.in.flight.requests.per.connection" => self.max_in_flight = parse(name, value)?,
             "max.request.size" => self.max_request_size = parse(name, value)?,
             "request.timeout.ms" => {
+                // The producer's value is how long the leader may wait for replication. The client's value limits the
+                // wait for the responses to its other requests.
                 self.request_timeout = parse_ms(name, value)?;
                 self.client.request_timeout = self.request_timeout;
             }

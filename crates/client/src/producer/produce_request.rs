@@ -103,6 +103,8 @@ pub(super) fn batch_outcomes(
         let Some(row) = rows.remove(&key) else {
             return BatchOutcome::Failed(Error::Corrupt("the response omits the partition".to_owned()));
         };
+
+        // A row without a leader hint has -1 in both fields, which `learn_leader` ignores.
         let (leader, epoch) = (row.current_leader.leader_id, row.current_leader.leader_epoch);
         cluster.learn_leader(
             &batch.partition,

@@ -358,6 +358,8 @@ impl Sender {
                 }
                 self.retry(batch, error);
             }
+
+            // A batch of a single record cannot be split, and fails below.
             BatchOutcome::TooLarge(_) if batch.record_count() > 1 => self.split(batch),
 
             // Records can be skipped if each may fail on its own: always outside a transaction, and inside one only if

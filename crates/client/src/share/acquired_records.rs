@@ -89,6 +89,7 @@ impl Decoder {
         });
         acquired.sort_by_key(|range| range.first_offset);
 
+        // `scan_batches` finds the end of the last complete batch, because a response may end with a partial one.
         let (end, mut result) = scan_batches(bytes);
         let complete_batches = bytes.slice(..end.map_or(0, |end| end.length));
         // No transaction filter is needed: the leader leaves aborted records out of the acquired ranges.

@@ -63,6 +63,8 @@ impl ShareFetchDriver {
                 self.requests.spawn(async move { (node, send(&cluster, node, connection, request).await) });
             }
 
+            // Metadata that is already stale sets no wake time, because the loop would spin until the refresh has
+            // ended.
             let wake = plan.wake.into_iter().chain((stale_at > now).then_some(stale_at)).min();
             tokio::select! {
                 () = self.shared.work.notified() => {}
@@ -131,6 +133,7 @@ async fn fetch(cluster: &Cluster, connection: &Connection, request: &ShareFetchR
         ));
     }
 
+    // The leader may hold the request for `max_wait_ms`, so that time is added to the request timeout.
     let time = cluster.options().request_timeout + millis(request.max_wait_ms).unwrap_or_default();
     let response = connection.call(request, time).await?;
     Error::check(response.error_code, response.error_message)?;

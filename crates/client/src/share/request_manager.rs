@@ -205,8 +205,9 @@ impl ShareConsumeState {
         }
         plan.wake = self.sessions.values().filter_map(|session| session.not_before).min();
 
-        // From here on, `leaders` holds only those to fetch from. Fetching acquires records, so it needs a waiting
-        // poll. Under a record limit the leaders take turns, and share the wait once all are empty.
+        // From here on, `leaders` holds only those to fetch from. Fetching acquires records, so it needs a poll that
+        // is waiting, or that has just found nothing (`has_polled`), and no buffered records in `ready`. Under a
+        // record limit the leaders take turns, and share the wait once all are empty.
         let has_demand = std::mem::take(&mut self.has_polled) || self.is_polling;
         let mut wait = self.options.fetch_max_wait;
         if !has_demand || self.is_closing || !self.ready.is_empty() {
@@ -277,8 +278,8 @@ impl ShareConsumeState {
             let result = row.map_or_else(missing, |row| row.acknowledged.clone());
             is_stale |= result.as_ref().is_err_and(Error::needs_metadata);
 
-            // After a leader change the records are no longer acquired, so only other errors are worth a
-            // retry.
+            // After a leader change the records are no longer acquired, so only other errors are worth a retry, until
+            // the acknowledgement's deadline.
             if now < sent.deadline
                 && result.as_ref().is_err_and(|error| error.retriable() && !error.needs_metadata())
             {
@@ -310,6 +311,7 @@ impl ShareConsumeState {
             }
         }
 
+        // A response that brought records needs no backoff, even if another partition failed.
         if has_failed && records.is_empty() {
             session.back_off(now);
         } else {

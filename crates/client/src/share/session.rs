@@ -106,7 +106,8 @@ impl ShareSession {
         });
         let forgotten = self.partitions.keys().filter(|key| !wanted.contains_key(key)).copied();
 
-        // The acquire mode is 1 for `record_limit`, and 0 for `batch_optimized`.
+        // The acquire mode is 1 for `record_limit`, and 0 for `batch_optimized`. `is_renew_ack` is false because
+        // renewals never travel with a fetch: see `can_piggyback`.
         let request = ShareFetchRequest {
             group_id: Some(options.group_id.clone()),
             member_id: Some(member_id.to_owned()),

@@ -98,6 +98,7 @@ impl CoordinatorHandler for Describe {
         node: NodeId,
         groups: Vec<String>,
     ) -> Result<GroupOutcomes<ConsumerGroupDescription>> {
+        // A description includes the address of the group's coordinator, which comes from the cached metadata.
         let broker = broker_of(cluster, node)?;
         let request =
             ConsumerGroupDescribeRequest { group_ids: groups.clone(), include_authorized_operations: false };

@@ -221,6 +221,8 @@ impl CoordinatorHandler for Commit<'_> {
             };
             let response = connection.call_as(version, &request, cluster.options().request_timeout).await?;
 
+            // OffsetCommit has no top-level error code. `commit_outcome` finds the errors of the whole group among
+            // those of the partitions.
             let rows = response.topics.into_iter().flat_map(|topic| {
                 let name: Arc<str> = topic.name.into();
                 topic

@@ -323,6 +323,8 @@ impl ClassicMember {
         }
 
         let subscribed = self.pattern.is_some() || !self.topics.is_empty();
+
+        // `topics` is the current subscription, and `joined` the one that the member last joined with.
         if self.state == MemberState::Stable && self.topics != self.joined {
             self.rejoin("the subscription has changed");
         }

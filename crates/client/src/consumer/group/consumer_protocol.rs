@@ -210,6 +210,9 @@ impl ConsumerMember {
         {
             self.state = MemberState::Joining;
         }
+
+        // Once the application has run its rebalance events, their result becomes `owned`, and a heartbeat is due at
+        // once to acknowledge it.
         self.complete_reconciliation();
 
         match self.state {
@@ -276,7 +279,8 @@ impl ConsumerMember {
             return None;
         }
 
-        // The coordinator assigns by topic ID, but the application knows partitions by topic name.
+        // The coordinator assigns by topic ID, but the application knows partitions by topic name. IDs in
+        // `unresolved_topics` have been looked up in vain, and do not hold up the other topics.
         let unknown = self.target.keys().filter(|id| !self.names.contains_key(id));
         let unknown: BTreeSet<_> =
             unknown.filter(|id| !self.unresolved_topics.contains(id)).copied().collect();

@@ -53,6 +53,9 @@ impl MembershipDriver {
         let mut last_refresh = Instant::now();
         loop {
             let metadata = self.cluster.metadata();
+
+            // The leader of a classic group starts a rebalance when the partition counts change. It also watches for
+            // subscribed topics that the metadata lacks, which `has_missing_topics` reports.
             let (action, has_missing_topics) = {
                 let mut member = self.group.member();
                 member.on_partition_counts(|topic| partition_count(&metadata, topic));

@@ -137,6 +137,7 @@ impl Group {
             return Ok(());
         }
 
+        // A commit from outside the group names no member, so it carries no instance ID either.
         let instance_id = self.options.group.group_instance_id.clone().filter(|_| assignment_epoch.is_some());
         let request = OffsetCommitRequest {
             group_id: self.group_id.clone(),
@@ -152,6 +153,9 @@ impl Group {
         // The first error of any partition decides the outcome.
         let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
         let Some(code) = rows.map(|row| row.error_code).find(|code| !code.is_none()) else { return Ok(()) };
+
+        // A timeout is treated like a lost coordinator, as in Java's client: the next request looks the coordinator up
+        // again.
         if is_coordinator_lost(code) || code == ErrorCode::REQUEST_TIMED_OUT {
             self.coordinator.mark_unknown(node);
         }

@@ -127,6 +127,7 @@ impl SubscriptionState {
         // All partitions of a re-created topic have the same initial position, so partition 0 stands for them all.
         let start = self.initial_position(&TopicPartition::new(topic.clone(), 0), reset);
         for (partition, assigned) in self.partitions.iter_mut().filter(|(key, _)| key.topic == *topic) {
+            // A new version makes the fetcher ignore the responses to requests that were sent for the old topic.
             self.last_version += 1;
             let (position, is_reset) = match (restored.get(partition), assigned.position) {
                 (Some(offset), _) => (Position::At(*offset), false),

@@ -79,6 +79,9 @@ impl ClassicMember {
         self.assignor = assignor;
         self.generation = response.generation_id;
         self.member_id = response.member_id;
+
+        // The snapshot has the partition counts on which this member, as leader, based the previous assignment. A new
+        // generation makes it obsolete.
         self.leader_snapshot = None;
         tracing::info!(
             group = self.group_id,
