@@ -140,7 +140,8 @@ fn check_together(now: &Layers, next: &Layers) -> Result<(), ConfigError> {
 
     let current = NodeConfig::parse(now.effective())?;
     let wanted = NodeConfig::parse(next.effective()).map_err(|error| match error {
-        // As in Kafka, only errors that involve several configs get the prefix "requirement failed".
+        // As in Kafka, only errors that involve several configs get the prefix "requirement failed". A sentence that
+        // starts with "Error " reports a single value that cannot be parsed, such as `listeners`.
         ConfigError::Rule(sentence) if !sentence.starts_with("Error ") => {
             ConfigError::Rule(format!("requirement failed: {sentence}"))
         }

@@ -152,6 +152,8 @@ pub fn check(overrides: &Properties, layers: &Layers) -> Result<(), ConfigError>
         return Err(ConfigError::Unknown { table: "group", name: name.clone() });
     }
 
+    // `group_value` returns the group's override, or else the value that it inherits from the broker, or the default.
+    // `bound` returns the value of a broker config.
     let broker = layers.effective();
     let values = GROUP.parse_with(|definition| {
         let own = overrides.get(definition.name).cloned();

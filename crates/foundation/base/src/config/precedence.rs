@@ -207,6 +207,7 @@ impl Layers {
             described(definition.name, Some(definition), text.as_ref(), false, synonyms)
         };
 
+        // An internal config is listed only if the resource overrides it.
         by_name(table)
             .filter(|definition| !definition.internal || overrides.contains_key(definition.name))
             .map(describe)

@@ -164,6 +164,8 @@ impl RemoteSettings {
                 store.prefix
             ));
         }
+
+        // The cache holds at least four chunks, which is the default read-ahead.
         let cache_size = cache_size.and_then(Result::ok).unwrap_or(256 * MIB).max(4 * chunk_size);
         let is_on_disk = store.text("fetch.chunk.cache.class").is_some_and(|class| class.contains("Disk"));
         if is_on_disk {
@@ -182,6 +184,9 @@ impl RemoteSettings {
         }
 
         let backend = backend(&mut store)?;
+
+        // Each store has its own name for the size of an upload's parts. S3 accepts no part below 5 MiB, except the
+        // last.
         let (part_size_name, least) = match backend {
             Backend::Azure(_) => ("storage.azure.upload.block.size", 100 << 10),
             _ => ("storage.s3.multipart.upload.part.size", 5 * MIB),
@@ -351,6 +356,8 @@ fn s3(store: &mut UnreadSettings<'_>) -> Result<Backend, ConfigError> {
         is_style_configured: path_style.is_some(),
         keys,
         session_token: store.text("storage.aws.session.token").map(Password::new),
+
+        // STANDARD is the default class of S3, so it need not be named in a request.
         storage_class: store.text("storage.s3.storage.class").filter(|class| class != "STANDARD"),
     })))
 }

@@ -82,6 +82,8 @@ fn sample_records(mut text: &[u8]) -> Vec<RecordCounts> {
         let mut record = RecordCounts::default();
         let (mut at_cell_start, mut previous) = (true, 0);
         while let Some(&byte) = text.split_off_first().filter(|byte| !b"\r\n".contains(byte)) {
+            // A quoted cell is skipped, because separators in it are data. A stray quote, for which
+            // `after_quoted_cell` returns `None`, skips nothing.
             if byte == b'"' && at_cell_start {
                 text = after_quoted_cell(text).unwrap_or(text);
             }

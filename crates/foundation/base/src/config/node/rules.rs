@@ -168,6 +168,8 @@ fn check_advertised(node: &NodeConfig) -> Result<(), ConfigError> {
         return Ok(());
     }
 
+    // `own` has the names of the listeners that the broker binds, and `names` those that it advertises. Without
+    // `advertised.listeners`, all are advertised.
     let own: Vec<&str> = node.broker_listeners().map(|listener| listener.name.as_str()).collect();
     let names: Vec<&str> = match &node.advertised_listeners {
         Some(all) => all.iter().map(|listener| listener.name.as_str()).collect(),
