@@ -40,6 +40,9 @@ pub(crate) fn emit(message: &Message, definition: &Struct) -> String {
     for field in &definition.fields {
         let _ = write!(source, " {},", snake(&field.name));
     }
+
+    // Some kinds of message keep the tagged fields that they do not know, in an extra field, so that they can be
+    // written again.
     if keeps_tags(message) {
         let _ = write!(source, " {UNKNOWN_TAGS}");
     }
@@ -80,6 +83,8 @@ fn read_tags(message: &Message, definition: &Struct) -> String {
         });
         let condition = condition.map(|condition| format!(" if {condition}")).unwrap_or_default();
         let _ = writeln!(source, "                    {tag}{condition} => {name} = {value},");
+
+        // A known tag in a version that lacks its field is an error, and not an unknown tag.
         if !condition.is_empty() {
             let _ =
                 writeln!(source, "                    {tag} => return Err(codec::misplaced_tag(tag, v)),");

@@ -118,6 +118,9 @@ fn value(message: &Message, definition: &Struct, field: &Field) -> String {
         }
         (Type::Struct(_), _) if optional => format!("codec::put_nullable_struct(out, {place}.as_ref(), v)?;"),
         (Type::Struct(_), _) => format!("{place}.write(out, v)?;"),
+
+        // The output notes where the throttle time is, so that it can be raised after encoding. It also notes the
+        // first error code.
         (Type::I32, _) if name == "ThrottleTimeMs" => format!("out.put_throttle_time({place});"),
         (Type::Error, _) => format!("out.put_error_code({place}.0);"),
         (r#type, _) => format!("out.put_{}({place});", primitive(r#type)),

@@ -75,7 +75,8 @@ impl Parser {
         let key = key.map(|key| key.parse().map_err(|_| format!("`{key}` is not a number"))).transpose()?;
         let name = words.next().ok_or("the name is missing")?.to_owned();
 
-        // The versions start as the empty range from 0 to -1, which `head_words` must replace.
+        // The versions start as the empty range from 0 to -1, which `head_words` must replace. `base` stays the bare
+        // name, while each section adds its suffix to `name`.
         let mut message = Message {
             base: name.clone(),
             name,
@@ -229,6 +230,9 @@ fn head_words<'a>(message: &mut Message, words: &mut impl Iterator<Item = &'a st
                 }
                 message.stable = message.versions.1;
             }
+
+            // `unstable V` names a last version that is known but not advertised, so the stable one is the version
+            // before it.
             "unstable" => {
                 let version = words.next().unwrap_or_default();
                 message.stable =
@@ -301,6 +305,9 @@ fn parse_field(line: usize, words: &[&str], parent: Versions) -> ParseResult<Fie
         line,
     };
 
+    // `ignorable` lets a value be dropped in a version without the field, and `key` marks the field by which array
+    // elements are found. `classic` forbids the compact form, `shared` makes a string an `Arc<str>`, and `entity` says
+    // what the value names.
     while let Some(word) = rest.next() {
         let mut next = || rest.next().ok_or(format!("something is missing after `{word}`"));
         match word {
@@ -328,6 +335,8 @@ fn parse_type(text: &str, versions: Versions) -> ParseResult<(Type, bool, Option
         Some((text, "")) => (text, Some(versions)),
         Some((text, range)) => {
             let nullable = parse_versions(range, versions.1)?;
+
+            // As with a field's versions, a range is written only if it is narrower than the default.
             if !versions.contains(nullable) || nullable == versions {
                 return Err(format!("`{range}` is not a part of versions {}-{}", versions.0, versions.1));
             }
