@@ -350,7 +350,8 @@ impl<S: Session> Connection<S> {
         let idle_deadline =
             (self.limits.max_idle_ms >= 0).then(|| self.last_activity.plus_ms(self.limits.max_idle_ms));
 
-        // A frame that is too slow closes its connection only if other frames wait for its memory.
+        // A frame that is too slow closes its connection only if other frames wait for its memory. While the
+        // connection is not ready for input, the delay is not the client's, because the socket is not being read.
         if self.permit.is_some() && now.mono >= self.permit_deadline {
             if self.ready_for_input() && self.limits.permits.has_waiters() {
                 return Poll::Ready(Closed::TooSlow);

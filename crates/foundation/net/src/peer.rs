@@ -406,7 +406,8 @@ impl PeerSession {
             Ok(response) => {
                 on_response(Ok(response));
 
-                // The connection is closed if the responder is not the expected node.
+                // `check_node` resets the backoff, and fails if the responder is not the expected node, which closes
+                // the connection.
                 self.check_node()
             }
             Err(reason) => {

@@ -129,6 +129,8 @@ impl SendQueue {
         // One call writes about this many bytes at most, and then returns `Sent::Some` if more is queued.
         let mut left = SENDFILE_MAX_COLD_BYTES;
         loop {
+            // The previous chunk must reach the socket before the next is encrypted, so that ciphertext does not pile
+            // up.
             ready!(tls.as_mut().poll_flush(cx))?;
             self.is_unflushed = false;
 
@@ -140,6 +142,9 @@ impl SendQueue {
                     let count = self.gather(&mut slices);
                     tls.as_mut().poll_write_vectored(cx, &slices[..count])
                 }
+
+                // A range that is not in the page cache is loaded in the background, so that the read below does not
+                // block this thread.
                 Some(Piece::File(range))
                     if !self.read_ahead.is_ready(range, SENDFILE_MAX_BYTES, cx.waker()) =>
                     return Poll::Ready(Ok(Sent::Loading)),

@@ -180,6 +180,8 @@ impl AsyncRead for Socket {
             }
             (None, None) => return Pin::new(stream).poll_read(cx, out),
             (None, Some(buffer)) => {
+                // rustls reads only 4 KiB at a time, so a larger read saves system calls. The buffer is allocated only
+                // once the socket is readable.
                 if buffer.is_empty() {
                     ready!(stream.poll_read_ready(cx))?;
                     let mut fresh = BytesMut::with_capacity(READ_BUFFER);
