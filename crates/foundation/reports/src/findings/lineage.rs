@@ -128,6 +128,8 @@ impl Report {
             finding.code != Code::TopicAwaited || !causes_above.contains_key(&finding.subject)
         });
 
+        // Among findings of equal severity, those that make `ottla status` fail come first, and then those with the
+        // fewest problems upstream.
         self.findings.sort_by_key(|finding| {
             let depth = causes_above.get(&finding.subject).copied().unwrap_or(0);
             // A stuck disk sorts first, because it causes findings about the whole cluster.
