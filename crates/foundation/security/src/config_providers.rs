@@ -119,6 +119,8 @@ impl Provider {
         if self.source == Source::Environment {
             let is_allowed =
                 self.allowed_variables.as_ref().is_none_or(|names| names.is_match(key).unwrap_or(false));
+
+            // A variable that is not allowed gets the same error as a missing one.
             return environment
                 .variable(key)
                 .filter(|_| is_allowed)
@@ -140,6 +142,8 @@ impl Provider {
         }
 
         match self.source {
+            // A key with a slash could name a file outside the directory, which alone was checked against
+            // `allowed.paths`.
             Source::Directory if key.contains('/') => {
                 Err(misconfigured(format!("{key} is no name of a file")))
             }

@@ -122,6 +122,7 @@ pub fn check_plugins(settings: &Settings) -> Result<()> {
 
 /// Returns the cryptography provider, limited to `ssl.cipher.suites`. Fails on settings that need Java's providers.
 fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>> {
+    // This fails unless the setting is absent or names one of Kafka's own factories.
     settings.class(
         "ssl.engine.factory.class",
         &["DefaultSslEngineFactory", "CommonNameLoggingSslEngineFactory"],

@@ -50,6 +50,8 @@ impl Realms {
             if line.starts_with('[') {
                 section = line;
             }
+
+            // The limit on the depth ends a cycle of files that include each other.
             if let Some(path) = line.strip_prefix("include ").filter(|_| depth < INCLUDE_DEPTH_MAX) {
                 self.parse(&environment.load("krb5.conf", path.trim())?, environment, depth + 1)?;
             }

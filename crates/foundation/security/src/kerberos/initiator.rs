@@ -134,6 +134,8 @@ impl Initiator {
     async fn log_in(&self, kdc: &impl Kdc, now: Now) -> Result<Ticket> {
         let Some((path, client)) = self.keytab.as_ref().zip(self.principal.as_ref()) else {
             let path = self.cache.clone().unwrap_or_else(|| kdc.default_cache());
+
+            // The cache may also hold service tickets. The one wanted is for `krbtgt` in the client's own realm.
             let tgt =
                 load_tickets(&path, kdc)?.into_iter().find(|Ticket { client, service, expires, .. }| {
                     *service == granting_service(&client.realm, &client.realm)
@@ -143,6 +145,8 @@ impl Initiator {
             return tgt.ok_or_else(|| rejected(format!("{path} has no valid ticket; run kinit")));
         };
 
+        // The keys come newest first. Only the encryption types that the keytab has a key for are offered, because the
+        // response must be decrypted with one.
         let keys = load_keys(path, client, kdc)?;
         let offered = ENCRYPTIONS.into_iter().filter(|kind| keys.iter().any(|key| key.encryption == *kind));
         let request = Request::new(

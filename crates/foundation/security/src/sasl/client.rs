@@ -29,6 +29,7 @@ pub enum ClientCredentials {
 impl ClientCredentials {
     /// Reads the settings of a client, in Java's or librdkafka's names.
     pub fn load(settings: &Settings, environment: &dyn Environment) -> Result<Self> {
+        // `sasl.mechanisms` is librdkafka's name for the setting. GSSAPI is Kafka's default.
         let mechanism = Mechanism::parse(
             settings.get("sasl.mechanism").or(settings.get("sasl.mechanisms")).unwrap_or("GSSAPI"),
         )?;

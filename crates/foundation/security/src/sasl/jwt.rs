@@ -188,10 +188,13 @@ impl Validator {
 
 /// Returns `Some` if the token's signature is valid for this algorithm and this JSON Web Key.
 fn verify(token: &str, algorithm: &str, key: &Value) -> Option<()> {
+    // A key that names an algorithm may be used only with that one.
     let (message, signed) =
         token.rsplit_once('.').filter(|_| key["alg"].is_null() || key["alg"] == algorithm)?;
     let (message, signed) = (message.as_bytes(), decode(signed)?);
     let field = |name| decode(key.get(name)?.as_str()?);
+
+    // `number` strips leading zero bytes, which the RSA verifier does not accept in a modulus or an exponent.
     let number =
         |name| field(name).map(|bytes| bytes.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
     let rsa = |parameters| {

@@ -38,7 +38,9 @@ impl TokenSource {
             )));
         }
 
-        // Each credential can come from Kafka's setting, from librdkafka's, or from the JAAS entry.
+        // `provider_settings` keeps only the `sasl.` settings, and takes the TLS settings for the identity provider
+        // from the JAAS entry. Each credential can come from Kafka's setting, from librdkafka's, or from the JAAS
+        // entry.
         let mut settings = provider_settings(settings, module.as_ref());
         for (name, option, alias) in [
             (CLIENT_ID, "clientId", "sasl.oauthbearer.client.id"),
@@ -79,6 +81,8 @@ impl TokenSource {
             return Ok(token.to_owned());
         }
 
+        // An entry without any string claim does not describe an unsigned token, so the token endpoint is what is
+        // missing.
         let module = self
             .module
             .as_ref()

@@ -179,6 +179,9 @@ impl Challenge {
 
         let nonce = format!("{client_nonce}{}", random_text());
         let first = format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
+
+        // `binding` is the header before `bare` in base64, which the client must repeat in its final message.
+        // `transcript` is the start of the text that both sides sign.
         let binding = BASE64.encode(&message[..message.len() - bare.len()]);
         let transcript = format!("{bare},{first}");
         let client_nonce = client_nonce.to_owned();
@@ -199,6 +202,8 @@ impl Challenge {
             return Err(malformed());
         }
 
+        // The proof is the client key XOR a signature of the transcript. The same XOR recovers that key, whose digest
+        // must equal the stored key.
         let (hash, transcript) = (self.hash, format!("{},{signed}", self.transcript));
         let client_key = xor(
             &BASE64.decode(proof).map_err(|_| malformed())?,

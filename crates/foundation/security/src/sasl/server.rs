@@ -65,6 +65,8 @@ impl Server {
         for mechanism in Mechanism::enabled(&own)? {
             // `module` is an error if the mechanism has no JAAS entry, which only PLAIN and GSSAPI need.
             let (settings, module) = mechanism.on_listener(node, listener, environment)?;
+
+            // This fails if the callback handler is a Java class whose behaviour is not built in.
             super::classes::SERVER_HANDLER.check(&settings)?;
             match mechanism {
                 Mechanism::Plain => {
@@ -181,6 +183,7 @@ impl ServerExchange {
                     .map(|(login, response)| (response.into_bytes(), Some(login)));
             }
             (State::Start, Mechanism::OAuthBearer) => {
+                // A token can be long, so only the frame limit, `sasl.server.max.receive.size`, bounds this message.
                 let ((requested, token), validator) = oauth::parse_message(text(usize::MAX)?)
                     .zip(server.validator.as_ref())
                     .ok_or_else(malformed)?;

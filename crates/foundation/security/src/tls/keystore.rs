@@ -160,6 +160,9 @@ impl Store {
         while let Some((last, der)) = next.filter(|_| chain.len() < CHAIN_MAX).map(|index| rest.remove(index))
         {
             chain.push(der.clone());
+
+            // A certificate with the same key is no issuer, so the chain ends at a self-signed certificate, even if
+            // the store has it twice.
             next = rest.iter().position(|(issuer, _)| {
                 issuer.subject() == last.issuer() && issuer.public_key().raw != last.public_key().raw
             });

@@ -46,6 +46,9 @@ impl Verifier {
         provider: &CryptoProvider,
     ) -> crate::Result<Self> {
         const HOST_CHECK: &str = "ssl.endpoint.identification.algorithm";
+
+        // The raw property is read, because `Settings::get` treats an empty value as unset, and here it turns the
+        // check off.
         let checks_host =
             match settings.properties().get(HOST_CHECK).map(|value| value.trim().to_lowercase()).as_deref() {
                 None | Some("https" | "ldaps") => true,
@@ -135,6 +138,9 @@ impl Verifier {
             if self.trusts_version_1(leaf.clone(), intermediates, now) {
                 return Ok(());
             }
+
+            // If a trusted CA has the issuer's name but a key that cannot be verified here, the error says so, instead
+            // of asking to trust that CA.
             let mut roots = self.trusted.iter().flat_map(|der| parse(der));
             if roots.any(|root| root.subject() == leaf.issuer() && !self.supports_key_of(&root)) {
                 return Err(reject(UNSUPPORTED_SIGNATURE.to_owned()));
