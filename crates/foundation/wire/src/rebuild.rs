@@ -45,6 +45,8 @@ pub fn rebuilt(
         compressors.compress(Compression::with_default_level(compression), &plain, out);
     }
 
+    // With LogAppendTime, the header's maximum is the timestamp of every record, so it stays. Otherwise the record
+    // that had the maximum may be gone.
     let max_timestamp = match batch.attributes().timestamp_type() {
         TimestampType::LogAppendTime => batch.max_timestamp(),
         TimestampType::CreateTime => {

@@ -51,6 +51,8 @@ impl Compressors {
                 encoder.start(out);
                 Codec::Snappy(encoder)
             }
+
+            // The LZ4 encoder has only one level, so the configured one is ignored.
             Compression::Lz4(_) => {
                 let encoder = self.lz4.get_or_insert_with(lz4::Encoder::new);
                 encoder.start(out);

@@ -83,6 +83,8 @@ impl Decompressors {
                 decoder.start();
                 Codec::Gzip(decoder)
             }
+
+            // Snappy and LZ4 copy from their recent output, which they keep in one shared window.
             CompressionType::Snappy => {
                 let window = self.window.get_or_insert_with(Window::new);
                 window.reset();

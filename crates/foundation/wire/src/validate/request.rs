@@ -33,6 +33,8 @@ pub fn only_batch(records: &[u8], version: i16) -> Result<Batch<'_>, Box<Refused
     if first.magic < 2 {
         return Err(invalid());
     }
+
+    // A client that uses an older Produce version may not send zstd (KIP-110).
     if version < FIRST_ZSTD_VERSION && compression(&records[..first.size]) == CompressionType::Zstd.id() {
         return Err(Refused::without_log_start(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
     }
@@ -51,8 +53,8 @@ pub fn only_batch(records: &[u8], version: i16) -> Result<Batch<'_>, Box<Refused
         return Err(unknown_error());
     }
     Batch::parse(&records[..first.size]).map_err(|_| {
-        // The batch is shorter than a header. Kafka detects this at the CRC check, which comes after its check of the
-        // base offset.
+        // The batch is shorter than a header. Kafka detects this at the CRC check, which comes after its check that
+        // the base offset is 0. `Refused::of` also reports the log start offset.
         match first.offset.0 {
             0 => Refused::without_log_start(ErrorCode::CORRUPT_MESSAGE),
             _ => Refused::of(ErrorCode::INVALID_RECORD),

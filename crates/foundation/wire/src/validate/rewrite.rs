@@ -32,6 +32,8 @@ pub(super) fn rewrite(
 
     // `None` means that the size of the uncompressed input is not known in advance.
     let compressor = scratch.compressors.start(target, None, &mut payload);
+
+    // The rewriter takes the new batch's base timestamp from its first record.
     let mut rewriter = Rewriter {
         bases: DeltaBases::of(batch),
         base_timestamp: NO_TIMESTAMP,
