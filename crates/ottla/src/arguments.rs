@@ -308,9 +308,13 @@ impl Command {
             }
             "cluster" => Ok(Self::Cluster(rest.to_vec())),
             "demo" => match rest {
+                // `ottla demo` with this word and a properties file is how a local cluster or a demo starts a node as
+                // a child process.
                 [word, file] if word == commands::cluster::NODE => Ok(Self::ChildNode(file.clone())),
                 _ => Ok(Self::Demo(rest.to_vec())),
             },
+
+            // A build without services prints no usage for these two commands, and refuses them when they are run.
             "registry" if cfg!(feature = "services") && asks_for_help(rest) => {
                 Ok(Self::Usage(REGISTRY_USAGE))
             }
@@ -412,6 +416,9 @@ fn server(arguments: &[String], launcher: Launcher) -> Result<ServerArguments, U
     let mut rest = arguments.iter().map(String::as_str);
     while let Some(argument) = rest.next() {
         let (flag, attached) = split_flag(argument);
+
+        // `attached` is the value in `--flag=value`. Otherwise the value is the next argument, unless that is another
+        // flag.
         let mut value = || attached.or_else(|| rest.next().filter(|word| !word.starts_with("--")));
         let needs = |expected| UsageError::InvalidValue { flag: flag.to_owned(), expected };
         match flag {

@@ -97,7 +97,8 @@ impl Arguments {
 /// Submits the connectors to the `ottla` that runs on this machine, or else to a node that is started for them.
 fn with_node(arguments: &[String]) -> Result<(), CommandError> {
     // `node` has the arguments for the node, and `worker` the settings for Connect. A running `ottla` is reused only
-    // without overrides and worker settings, because it could not apply them.
+    // without overrides and worker settings, because it could not apply them. It must listen on the default address,
+    // 127.0.0.1:9092, and have a Connect service, whose URL `local_service` returns.
     let Arguments { node, worker, files } = Arguments::parse(arguments)?;
     if node.overrides.is_empty()
         && worker.is_empty()
@@ -118,6 +119,7 @@ fn with_node(arguments: &[String]) -> Result<(), CommandError> {
     let url = services.context.url("connect").expect("it was added");
 
     if let Err(error) = submit(&url, &files) {
+        // The services stop before the node that they use.
         drop(services);
         node.stop();
         return Err(error);
@@ -164,6 +166,9 @@ fn submit(url: &str, files: &[String]) -> Result<(), CommandError> {
         for file in files {
             let connector = connect::files::read_connector(Path::new(file))?;
             let exists = existing.as_array().is_some_and(|names| names.contains(&json!(connector.name)));
+
+            // The initial state applies only to a new connector. An existing one gets the new config and keeps its
+            // state.
             let result = if exists {
                 let path = format!("/{}/config", http_server::encode_segment(&connector.name));
                 request(Method::PUT, &path, json!(connector.config).to_string()).await

@@ -110,6 +110,7 @@ impl Deployment {
         overrides: Properties,
         files: &dyn Files,
     ) -> Result<Self, EnvironmentError> {
+        // Bitnami's convention lets a variable that ends in `_FILE` name a file that has the value.
         bitnami::read_file_variables(&mut variables, files)?;
         let bitnami_file = bitnami::mounted_file(&variables, "server.properties", files);
         let is_bitnami = bitnami_file.is_some() || bitnami::is_used(&variables);
@@ -143,6 +144,7 @@ impl Deployment {
             return Ok(Self { properties: given, explicit, format: None, warnings });
         }
 
+        // `without_effect` warns of the variables that configure a JVM.
         warnings.extend(variables.without_effect());
         zookeeper::convert(&mut given, &mut warnings)?;
         let initial_controllers = variables.get(bitnami::INITIAL_CONTROLLERS);

@@ -138,6 +138,8 @@ fn run(command: Command) -> ExitCode {
         }
         Command::EphemeralNode { task, server } => exit_code(ephemeral::node::run(&server, &task)),
         Command::ChildService(name) => exit_code(services::run_child(&name).map_err(CommandError::Service)),
+
+        // The closure starts the services, such as the registry and the console, beside the local cluster.
         Command::Cluster(arguments) => {
             ExitCode::from(kafka_tools::cluster::run_with(&arguments, &|servers, directory| {
                 services::beside_cluster(servers, directory).map_err(|error| error.to_string())

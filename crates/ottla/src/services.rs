@@ -391,6 +391,7 @@ impl Context {
         let [name, title, scheme] = [kind.name, kind.title, access.scheme()].map(str::to_owned);
         self.bound.push(Bound { name, title, scheme, address, host, private });
 
+        // SQL may also have a port for the PostgreSQL protocol.
         #[cfg(feature = "analytics")]
         if kind.name == sql::KIND.name {
             access = sql::bind_postgres(self, &properties, access).map_err(|error| kind.failure(error))?;
@@ -593,6 +594,8 @@ fn take_client(
     // `set` returns false for a name that is no client setting, which then stays in `properties`.
     for (name, value) in properties.clone() {
         let Some(key) = name.strip_prefix(prefix) else { continue };
+
+        // A service's file may write a server as `PLAINTEXT://host:port`, but the client takes only `host:port`.
         let value = if key == "bootstrap.servers" { without_protocols(&value) } else { value };
         if client.set(key, &value).map_err(|error| rejected(&name, error))? {
             properties.remove(&name);

@@ -134,6 +134,7 @@ fn with_server(
         let plan = Plan::take(&mut properties, false)?;
         (None, Services::start(plan, Context::new(KAFKA, DATA, false))?)
     } else {
+        // The node runs inside this command and is stopped below, so it does not handle signals itself.
         start_with_services(Settings { handles_signals: false, ..Settings::of(&ServerArguments::default())? })
             .map(|(node, services)| (Some(node), services))?
     };

@@ -98,6 +98,8 @@ pub(super) fn add_tls(
             .ok_or_else(|| EnvironmentError::MissingCertificate(name.to_owned()))
     };
 
+    // The mounted stores are used only if the user has configured none. `ends_with` also finds the configs of a single
+    // listener.
     if !given.keys().any(|key| key.ends_with("ssl.keystore.location") || key.ends_with("ssl.keystore.key")) {
         let keystore = find(&format!("kafka.keystore.{kind}"))?;
         if kind == "pem" {
@@ -127,6 +129,8 @@ pub(super) fn add_tls(
 
     if let Some(password) = variables.get("KAFKA_CERTIFICATE_PASSWORD") {
         set_default(given, "ssl.key.password", password);
+
+        // PEM stores have no password of their own. Only the private key can have one.
         if kind == "jks" {
             set_default(given, "ssl.keystore.password", password);
             set_default(given, "ssl.truststore.password", password);
@@ -181,10 +185,13 @@ pub(super) fn add_sasl(
             }
 
             let module = if hash.is_some() { SCRAM_MODULE } else { PLAIN_MODULE };
+
+            // A JAAS file that `KAFKA_OPTS` names takes precedence over the mounted one.
             if let Some(path) = jaas_file.as_ref().filter(|_| !has_own_jaas_file) {
                 set_default(given, &key, &mounted_entry(path, &listener, module, files)?);
             }
-            // Users with their own JAAS entries get no default accounts.
+            // Users with their own JAAS entries get no default accounts, unless they ask for accounts with
+            // `KAFKA_CLIENT_USERS`.
             if (given.contains_key(&key) || has_own_jaas_file) && !has_clients {
                 continue;
             }

@@ -22,6 +22,8 @@ pub(super) fn add_listeners(given: &mut Properties, in_container: bool, is_bitna
         set_default(given, "listeners", "PLAINTEXT://:9092");
     }
 
+    // The inter-broker listener is PLAINTEXT by default. If there is no listener of that name and the user has chosen
+    // no protocol, Bitnami's INTERNAL listener is taken.
     let names = listeners::names(given);
     if is_bitnami
         && names.iter().any(|name| name == "INTERNAL")

@@ -62,6 +62,7 @@ pub(super) fn prepare(options: &FormatOptions, config: &NodeConfig) -> Result<()
     let others = config.log_dirs.iter().map(PathBuf::from).filter(|path| *path != metadata_dir);
     let directories: Vec<_> = [metadata_dir.clone()].into_iter().chain(others).collect();
 
+    // The metadata directory must be writable even if it is formatted already, because the node cannot run without it.
     check_writable(&metadata_dir)?;
     if is_formatted(options, &directories)? {
         return Ok(());
@@ -174,6 +175,9 @@ fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<Initia
     let endpoints: Vec<_> = own.collect();
     if !options.initial_controllers.is_empty() {
         let mut voters = options.initial_controllers.clone();
+
+        // The list of initial controllers has only hosts and ports, so each endpoint is named after the first
+        // controller listener.
         for endpoint in voters.iter_mut().flat_map(|voter| &mut voter.endpoints) {
             endpoint.name = config.controller_listener_names.first().cloned().unwrap_or_default();
         }
@@ -191,6 +195,8 @@ fn initial_voters(options: &FormatOptions, config: &NodeConfig) -> Result<Initia
         let voter = Voter { key, endpoints, kraft_versions: KRAFT_VERSIONS };
         return Ok(InitialVoters::These([voter].into_iter().collect()));
     }
+
+    // With auto-join, a controller starts without knowing the voters, and adds itself to the quorum later.
     if config.broker.controller_quorum_auto_join_enable {
         return Ok(InitialVoters::Unknown);
     }

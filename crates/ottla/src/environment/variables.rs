@@ -97,6 +97,9 @@ impl Variables {
         // `key` is the config's name, and `name` that of the variable which sets it.
         for (key, (name, value)) in configs {
             let key = restore_listener_name(key, &listener_names);
+
+            // The images run such a command in a shell to get the config's value. That is refused here, and the error
+            // names the variable to set instead.
             if ["node.id.command", "broker.id.command", "controller.quorum.voters.command"].contains(&&*key) {
                 let variable = name.trim_end_matches("_COMMAND");
                 return Err(EnvironmentError::Command {
@@ -105,12 +108,15 @@ impl Variables {
                 });
             }
 
-            // Applications use KAFKA_PORT for their own purposes.
+            // Applications use KAFKA_PORT for their own purposes. It counts as the old `port` config only in a
+            // ZooKeeper-era configuration.
             if key == "port" && !has_zookeeper {
                 warnings.push(format!("{name} is ignored; set the port in KAFKA_LISTENERS"));
                 continue;
             }
 
+            // The probe would call `ottla.` keys and ZooKeeper-era keys unknown, although later steps use or convert
+            // them.
             probe.layers.static_broker = Properties::from([(key.clone(), String::new())]);
             let is_checked_later =
                 key.starts_with("ottla.") || key.starts_with("zookeeper.") || CONVERTED.contains(&&*key);

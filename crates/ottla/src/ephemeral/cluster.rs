@@ -213,6 +213,9 @@ impl Cluster {
 
         let mut log =
             OpenOptions::new().create(true).append(true).open(log_path(self.directory.path(), id))?;
+
+        // Without `NOTIFY_SOCKET`, the node does not report to a systemd that supervises this process. Its standard
+        // input is a pipe, whose closing ends the node.
         let mut child = Command::new(crate::procfs::own_program()?)
             .args([EPHEMERAL_NODE, &serde_json::to_string(task).map_err(io::Error::from)?])
             .arg(self.directory().join(format!("{id}.properties")))
@@ -254,6 +257,7 @@ impl Cluster {
         loop {
             let mut waiting_for = None;
             for (id, slot) in (1..).zip(&mut self.processes) {
+                // A paused node cannot report, so it is not waited for.
                 let Some(process) = slot.as_mut().filter(|process| !process.is_paused) else { continue };
                 let Some(starting) = &process.starting else { continue };
                 match starting.try_recv() {

@@ -66,6 +66,8 @@ pub(super) struct Urls {
 pub fn run(arguments: &ServerArguments, task: &str) -> Result<(), CommandError> {
     let task: Task = serde_json::from_str(task)
         .map_err(|error| CommandError::Ephemeral(EphemeralError::Prepare(error.to_string())))?;
+
+    // `Parent::watch` reads the standard input, and exits the process when the supervisor closes it.
     let parent = Parent::watch();
     logging::start();
 
@@ -79,6 +81,8 @@ pub fn run(arguments: &ServerArguments, task: &str) -> Result<(), CommandError> 
     // Also with several nodes, a topic is usable at its first request, and the services start on first use.
     settings.is_single_node = true;
     settings.services.addresses.first_port = task.first_service_port;
+
+    // The node that runs the services starts a schema registry, whose URL the other nodes learn later.
     settings.registry.expects_default = Parent::HAS_REGISTRY;
 
     let mut warnings = settings.config.warnings();
@@ -89,6 +93,8 @@ pub fn run(arguments: &ServerArguments, task: &str) -> Result<(), CommandError> 
         warnings.extend_from_slice(services.context.displaced());
     }
 
+    // Each node publishes the URLs of the services, which the supervisor sends on standard input. `published` in the
+    // report below is the line that it sends.
     parent.publish_services(&node);
     let urls = Urls {
         schema_registry_url: services.context.public_url("registry"),

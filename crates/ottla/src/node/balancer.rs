@@ -89,6 +89,9 @@ async fn run(broker: &Broker, target: &Target, configured: &Notify) {
             other => {
                 // The balancer is disabled or misconfigured, so the moves of an unfinished round are reverted.
                 let mut found = Vec::from_iter(other.err().map(|error| error.to_string()));
+
+                // A round is unfinished if this process interrupted it, or if the dynamic configs still have its
+                // record, as after a restart.
                 let interrupted = kept.take().filter(Balancer::is_interrupted);
                 let is_unfinished = interrupted.is_some() || has_unfinished_round(broker);
                 if is_unfinished {
@@ -119,6 +122,9 @@ async fn run(broker: &Broker, target: &Target, configured: &Notify) {
         let session = Session::new(target.clone());
         let is_enabled = || broker.config().ottla_balancer_enable;
         let log = |text: &str| tracing::info!("balancer: {text}");
+
+        // `round_while` does nothing unless this broker is the live one with the lowest id, or has a round of its own
+        // to finish. Once `is_enabled` turns false, it reverts the moves in flight.
         let round =
             async { balancer.round_while(session.admin().await?, broker.node(), log, is_enabled).await };
 

@@ -83,6 +83,8 @@ impl Admission {
         let closed = serve_in_slot(transport, limits.clone(), *clock, slot, |waker| {
             let mut session = BrokerSession::new(broker.clone(), context, waker);
             if security.current().sasl.contains_key(&self.listener.name) {
+                // The closure looks the SASL server up at each login, so that a re-authentication uses reloaded
+                // credentials.
                 let (security, listener) = (security.clone(), self.listener.clone());
                 session.require_sasl(
                     Arc::new(move || security.current().sasl[&listener.name].clone()),

@@ -122,6 +122,7 @@ fn run(
             let _ = done.send(());
         }
 
+        // After an fsync the loop runs again without parking, because the replica may now be able to proceed.
         match metadata.take_sync() {
             Some(job) => {
                 let synced = syncs.run(job);

@@ -55,6 +55,8 @@ impl NodeSecurity {
             );
         }
 
+        // `relevant` keeps the effective TLS and SASL settings. `files` remembers each file that the load reads, so
+        // that a later change can be detected.
         let (settings, files) = (relevant(&config.layers), Files::default());
         let loaded = Loaded::new(config, &settings, &files, clock.now().wall)?;
         loaded.problems.iter().for_each(|problem| tracing::error!("{problem}"));

@@ -101,6 +101,8 @@ impl ShardThreads {
         let mut runners = Vec::new();
         for index in 0..count {
             let worker = ShardWorker {
+                // The shards share the directory's allowance for caching recent batches, and each has a limit of its
+                // own too.
                 shard: Shard::new(SHARD_CACHE_BYTES.min(DIRECTORY_CACHE_BYTES / count)),
                 effects: Effects::default(),
                 syncs: syncs.clone(),

@@ -31,6 +31,7 @@ pub fn review(given: Properties, origin: Origin) -> NodeReview {
         .differences
         .extend(config.set_without_effect().into_iter().filter_map(|name| without_effect(&config, name)));
 
+    // A running broker does not describe its key stores and JAAS entries, so only its plugin classes can be checked.
     match origin {
         Origin::File => match super::security::check_files(&config) {
             Ok(warnings) => review.differences.extend(warnings),
@@ -48,6 +49,7 @@ pub fn review(given: Properties, origin: Origin) -> NodeReview {
         }));
     }
 
+    // `review_store` checks the settings of the object store for tiered storage.
     if config.roles.broker && config.broker.remote_log_storage_system_enable {
         review_store(&config, origin, &mut review);
     }

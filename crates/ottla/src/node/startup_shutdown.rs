@@ -137,6 +137,9 @@ impl Node {
         let mut signals = stop_signals(settings.handles_signals)?;
         start_relay(&mut machine, &broker, clock)?;
         runtime.block_on(until_served(served, &mut signals))?;
+
+        // The dynamic configs are known now, and may replace the static TLS and SASL settings before a client is
+        // served.
         apply_dynamic_security(&security, &broker, runtime);
 
         // Start the upkeep of the logs: compaction, and the background scrub. `remote` has the threads of tiered
@@ -438,7 +441,8 @@ fn service_context(
         context.client.insert("bootstrap.servers".to_owned(), address_of(internal));
     }
 
-    // Users log in to the first SASL listener, if there is one.
+    // Users log in to the first SASL listener, if there is one. They bring their own credentials, so
+    // `without_credentials` keeps only the address, the protocol and the trust settings.
     let protocol =
         |bound: &Bound| config.protocol_of(&bound.context.name).unwrap_or(SecurityProtocol::Plaintext);
     if let Some(bound) = clients.iter().find(|bound| protocol(bound).has_sasl()).or(clients.first()) {
@@ -534,13 +538,20 @@ impl Serving {
             all_connections.iter().for_each(|connections| connections.set_limits(limits.clone()));
         }));
 
+        // The broker is given what it cannot do itself: apply changed log levels, and query the space of a log
+        // directory.
         broker.loggers().on_change(Box::new(logging::follow));
         broker.set_log_dir_facts_query(Box::new(log_dirs::facts));
 
+        // A request's decoded lists may take only a fraction of the node's memory, because handling them takes many
+        // times as much.
         if let Some(total) = crate::memory_limit::total() {
             broker
                 .limit_decoded_requests((total / DECODED_REQUEST_DIVISOR).max(DECODED_REQUEST_MIN) as usize);
         }
+
+        // A `queued.max.request.bytes` that is not positive means the default pool, not an unlimited one. Requests
+        // that wait for the schema registry may take a quarter of the pool.
         let configured_memory =
             usize::try_from(config.queued_max_request_bytes).ok().filter(|bytes| *bytes > 0);
         let request_memory = configured_memory.unwrap_or(REQUEST_MEMORY);

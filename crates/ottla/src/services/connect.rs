@@ -83,6 +83,9 @@ fn build(
     if let Some(url) = context.url("registry") {
         properties.entry("schema.registry.url".to_owned()).or_insert(url);
     }
+
+    // `host` is set only for an HTTPS listener. Other workers must use that name, because the certificate may lack the
+    // address.
     if let Some(host) = context.bound(KIND.name).and_then(|bound| bound.host.clone()) {
         properties.entry("rest.advertised.host.name".to_owned()).or_insert(host);
     }
@@ -100,6 +103,8 @@ fn build(
         path_policy::deny(files_of_node(context));
     }
 
+    // The worker's own settings override those of the node's client. `take_client` gets a copy, because it removes
+    // what it reads and the worker needs these settings too.
     let properties: Properties = context.client.clone().into_iter().chain(properties).collect();
     Ok(Box::new(Connect {
         client: super::take_client(context, &mut properties.clone(), "")?,

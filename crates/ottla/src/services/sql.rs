@@ -82,6 +82,8 @@ fn build(
     options.properties.extend(client.security.properties().clone());
     options.state_dir = context.sql_state();
 
+    // Only an HTTPS listener has a host of its own. It must be advertised, because the certificate may lack the
+    // address.
     let has_host = context.bound(KIND.name).is_some_and(|bound| bound.host.is_some());
     let memory = crate::memory_limit::total().map(|total| total.min(crate::allocator::limit()));
 
@@ -99,6 +101,8 @@ fn build(
     ];
 
     for (name, value) in defaults {
+        // A Streams setting may also be given without `ksql.streams.`, and the default must not compete with that
+        // form.
         let is_set_without_prefix = properties.contains_key(name.trim_start_matches("ksql.streams."));
         if let Some(value) = value
             && !is_set_without_prefix

@@ -91,6 +91,7 @@ fn parse(
     }
     properties.extend(overrides);
 
+    // References such as `${file:…}` are replaced by their values, and the providers' own settings are then dropped.
     if properties.contains_key(security::config_providers::SETTING) {
         properties = security::config_providers::resolve_file(&properties, net::system::SYSTEM)
             .map_err(SettingsError::Provider)?;
@@ -159,6 +160,8 @@ fn run(services: Vec<(&'static Kind, Properties)>) -> Result<(), CommandError> {
     };
 
     let result = serve();
+
+    // The process is about to exit, so tasks that are still running are not waited for.
     runtimes.into_iter().for_each(tokio::runtime::Runtime::shutdown_background);
     Ok(result?)
 }

@@ -138,6 +138,7 @@ impl Naming {
             return;
         }
 
+        // Only the active controller reports the controller's metrics, because dashboards sum them over the nodes.
         let of_controller =
             JMX_OF_CONTROLLER.iter().filter(|_| broker.controller().active() == broker.node());
         for (own, name) in JMX.iter().chain(of_controller) {

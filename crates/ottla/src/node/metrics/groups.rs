@@ -191,6 +191,8 @@ impl Coordinated {
         let (for_progress, progress) = oneshot::channel();
         let (for_shares, shares) = oneshot::channel();
         broker.share_progress(|progress| drop(for_progress.send(progress)));
+
+        // Without a share worker the sender is dropped, so that the wait below ends at once.
         match broker.shares() {
             Some(worker) => worker.statistics(|shares| drop(for_shares.send(shares))),
             None => drop(for_shares),
@@ -298,6 +300,9 @@ impl Coordinated {
                 (log.end.0 - offset.0).saturating_sub(complete).min(log.end.0 - log.start.0).max(0) as f64
             });
             let deleted = log.filter(|log| offset < log.start).map(|log| (log.start.0 - offset.0) as f64);
+
+            // A negative timestamp is unknown, and gives no sample. A group without lag is 0 seconds behind, and needs
+            // no timestamp.
             let timestamp =
                 self.timestamps.get(&(topic.clone(), index, offset)).filter(|timestamp| **timestamp >= 0);
             let seconds = if lag == Some(0.0) {

@@ -98,6 +98,8 @@ impl Login {
         })?;
 
         for (name, value) in &properties {
+            // A mirror's settings arrive through the API, so they may not select a config provider, or a token URL
+            // that the operator has not allowed.
             Security::check_untrusted(name, value).map_err(|error| Error::Config(error.to_string()))?;
             if !Security::is_setting(name) {
                 return Err(Error::Config(format!("{name} is not a setting of a mirror")));

@@ -45,6 +45,9 @@ impl Loaded {
         let mut loaded = Self {
             tls: BTreeMap::new(),
             sasl: BTreeMap::new(),
+
+            // The controller listener counts even if this node does not bind it, because a broker connects to it.
+            // `add` accounts for the node's own listeners.
             is_secured: protocol_of(controller) != SecurityProtocol::Plaintext,
             problems: Vec::new(),
             warnings: Vec::new(),
@@ -126,6 +129,8 @@ impl Loaded {
                 tls.certificate.subject
             ));
         } else if is_between_nodes && let Err(error) = tls.check_trusted(&settings, files, now) {
+            // An unsupported signature algorithm does fail the load, because no change of the trust store could
+            // correct it.
             if ServerTls::is_unsupported(&error) {
                 return Err(error);
             }

@@ -108,7 +108,8 @@ pub fn run_child(name: &str) -> Result<(), ServiceError> {
 
 /// Sets this process up as the parent's first messages say, starts the service on a thread, and then follows the parent's orders.
 fn serve(kind: &'static Kind) -> io::Result<()> {
-    // `Launch` documents the order of the descriptors.
+    // `Launch` documents the order of the descriptors. The socket to the parent arrives as standard input, which is
+    // then replaced by the node's own, because a file source connector without a file reads it.
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut descriptors = receive_descriptors(&socket)?.into_iter();
     replace_stdin(descriptors.next().ok_or(io::ErrorKind::UnexpectedEof)?)?;

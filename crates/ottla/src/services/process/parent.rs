@@ -173,6 +173,8 @@ impl ChildProcess {
         let mut stall_detector = StallDetector::new(self.stall_timeout);
 
         loop {
+            // The limit bounds the memory that one report of the child can take in this process. `line` keeps a
+            // partial report when another branch wins.
             let mut limited = (&mut reader).take((REPORT_MAX - line.len()) as u64);
             tokio::select! {
                 // The order matters. A thread's last event is read before the end of the messages, and the messages

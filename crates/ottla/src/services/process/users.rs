@@ -186,6 +186,8 @@ impl UserServer {
                     None => Credentials::Bearer(secret),
                 };
                 let (host, orders) = (self.host.clone(), self.orders.clone());
+
+                // The check runs in a task of its own, so that the supervisor's loop does not wait for it.
                 tokio::spawn(async move {
                     let outcome = match host.authenticate(&credentials).await {
                         Ok(login) => Outcome::LoggedIn {
