@@ -274,6 +274,8 @@ impl Context<'_> {
             headers: record.original_headers.as_deref().unwrap_or(headers),
             error: &*error,
         };
+
+        // If a dead-letter topic is configured, the record goes there whatever the handler decides.
         let response = self.state.errors.decide(&failed);
         let letter = self.state.errors.dead_letter(&failed);
         self.state.outbox.extend(letter);

@@ -185,6 +185,8 @@ impl Streams {
         #[cfg(feature = "http")]
         let listener = http_queries::listen(&mut options).await?;
 
+        // The process id is kept in the state directory. `shares_directory` means that another instance has locked
+        // that directory.
         let process = Process::of(&options.application_dir());
         let groups = topology.subtopologies(&options.application_id, &[]);
         let has_files =
@@ -203,6 +205,9 @@ impl Streams {
         let admin = Admin::of(cluster.clone());
         let topics = topic_creation::describe(&admin, &topology, &options.application_id).await?;
         let layout = Arc::new(topic_creation::ensure(&admin, &topology, &options, topics).await?);
+
+        // Internal topics that the topology does not use are only warned of. The limits of the topics are read now, so
+        // that a record can be checked, or a dead letter truncated, before it is sent.
         topic_creation::report_orphans(&admin, &topology, &options.application_id).await?;
         if let Some(topic) = &options.errors.dead_letter_topic {
             options.errors.dead_letter_limit =
@@ -250,6 +255,8 @@ impl Streams {
             let reader =
                 tokio::spawn(GlobalReader::restored(shared, &layout.global).await?.run(shared.clone()));
             let shared = shared.clone();
+
+            // This task only watches the reader, so that a panic in it fails the application.
             tokio::spawn(async move {
                 if let Err(Ok(panic)) = reader.await.map_err(tokio::task::JoinError::try_into_panic) {
                     shared.fail(Error::panicked(&*panic));

@@ -143,6 +143,9 @@ impl<K: 'static, V: 'static> Node for TopicSink<K, V> {
         }
 
         let value = to_bytes(&*self.values, &topic, value)?;
+
+        // A header with the schema id of the input record does not describe the new key or value, so a serde may have
+        // it dropped.
         let headers = forwarded_headers(flow.headers, &*self.keys, &*self.values);
         let record = outgoing(topic, partition, (key_bytes, value), flow.timestamp, &headers);
 

@@ -131,9 +131,12 @@ impl TestDriver {
                 task_nodes.extend(group.nodes);
             }
         }
+
+        // A task needs its nodes in the topology's order, and those of different sub-topologies may interleave.
         task_nodes.sort_unstable();
         global.sort_unstable();
 
+        // There is no cluster to match a pattern against, so each pattern gets one input that is named after its text.
         let mut patterns = Vec::new();
         for node in &topology.nodes {
             if let crate::topology::Kind::Source { topics: Topics::Pattern(pattern), .. } = &node.kind {
@@ -162,6 +165,8 @@ impl TestDriver {
 
         let (output, offsets) = Default::default();
         let mut driver = Self { task, global, patterns, output, offsets, now: 0, globals };
+
+        // A processor's `init` may already have forwarded records.
         driver.process_until_idle()?;
         Ok(driver)
     }

@@ -292,6 +292,9 @@ impl<K: 'static, A: 'static> Aggregate<K, A> {
         let (spec, old) = (self.spec.clone(), self.sends_old_values.clone());
         Arc::new(move |setup| {
             let (store, fold) = (spec.open(setup)?, fold.clone());
+
+            // Operators that are added later may ask for old values, so the flag is read only when the node is
+            // created.
             let sends_old_values = old.load(Ordering::Relaxed);
             Ok(step(move |context, flow| {
                 let (Some(key), Some(value)) = (flow.key::<K>(), flow.value::<V>()) else {
@@ -305,6 +308,8 @@ impl<K: 'static, A: 'static> Aggregate<K, A> {
                 let before = store.get(context, &bytes, None)?;
                 let timestamp = before.as_ref().map_or(flow.timestamp, |(_, time)| flow.timestamp.max(*time));
                 let before = before.map(|(aggregate, _)| aggregate).or_else(&*fold.initial);
+
+                // The old value is copied first, because `fold.add` consumes the aggregate.
                 let old =
                     before.as_ref().filter(|_| sends_old_values).map(|old| store.copy(old)).transpose()?;
 

@@ -162,6 +162,9 @@ impl StreamsBuilder {
         materialized: impl Into<Materialized>,
     ) -> KTable<K, V> {
         let mut graph = self.graph.lock();
+
+        // The options are registered and marked as applied, so that `build` can warn of any that have no effect.
+        // Generated names are numbered, so their order must stay that of Kafka Streams.
         let materialized = graph.request_store(materialized.into()).apply(StoreUse::Table);
         let store = graph.store_name(&materialized, &format!("{topic}-"));
         let source_name = graph.name_part(consumed.name.as_deref(), "-source", SOURCE);
@@ -181,6 +184,8 @@ impl StreamsBuilder {
                     // `false`: the source is not global.
                     topology.add_source(&source_name, topics, source.clone(), reset, false)?;
                     topology.add_processor(&name, std::slice::from_ref(&source_name), make.clone())?;
+
+                    // `specs` is called only at build time, because a later operator may still materialize the table.
                     for store in specs() {
                         topology.add_store(&store, &[&name])?;
 
@@ -213,6 +218,8 @@ impl StreamsBuilder {
         materialized: impl Into<Materialized>,
     ) -> GlobalKTable<K, V> {
         let mut graph = self.graph.lock();
+
+        // A global store has no changelog, because it is restored from its source topic.
         let materialized = graph.request_store(materialized.into()).apply(StoreUse::Table).without_logging();
         if materialized.history.is_some() {
             graph.problem("GlobalTables cannot be versioned.".to_owned());

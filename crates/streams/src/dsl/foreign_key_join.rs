@@ -319,6 +319,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
                 let (new, old) = (flow.value::<V>(), flow.old::<V>());
                 let new_key = new.and_then(|value| foreign_key(key, value));
                 let old_key = old.and_then(|value| foreign_key(key, value));
+
+                // The hash of the left row comes back in the response, and shows whether the row has changed in the
+                // meantime.
                 let hash = match new {
                     Some(value) => Some(hash128(&values.serialize(&value_topic, value)?)),
                     None => None,
@@ -405,6 +408,8 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
                     return Ok(());
                 };
 
+                // The store key is the foreign key followed by the primary key, so that `fan_out` finds all
+                // subscribers of a right row with one range scan.
                 let mut store_key =
                     subscription_prefix(&foreign_keys.serialize(&foreign_key_topic, foreign_key)?);
                 store_key.put_slice(&subscription.key);
@@ -444,6 +449,8 @@ impl<K: 'static, F: 'static> Subscribers<K, F> {
                     return Ok(());
                 }
 
+                // All subscriptions to this foreign key share a prefix. The rest of a store key is the subscriber's
+                // primary key.
                 let prefix = subscription_prefix(&foreign_keys.serialize(&foreign_key_topic, key)?);
                 let end = after_prefix(&prefix);
                 let found = context.state.stores[store].key_value().range(&prefix, end.as_deref())?;

@@ -100,6 +100,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let mut graph = self.place.graph.lock();
         let name = graph.name(self.place.next.name.as_deref(), "KSTREAM-LEFTJOIN-");
         let mut node = GraphNode::processor(&name, make, no_stores(), Vec::new());
+
+        // The flag tells a repartition upstream not to drop the records without a key.
         node.takes_null_keys = is_left;
         let node = graph.add_below(&[self.place.node], node);
         drop(graph);

@@ -315,6 +315,8 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
             context.drop_record("it has no key");
             return Ok(());
         };
+
+        // Only a count takes a record without a value.
         if !self.fold.takes(flow.value::<V>()) {
             context.drop_record("it has no value");
             return Ok(());
@@ -359,7 +361,9 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         let may_miss_earlier_session = session.start == time && (time - gap).max(0) < close_time;
         context.state.late += u64::from(reopens || may_miss_earlier_session);
 
-        // The merged sessions are deleted before the session that replaces them is stored and forwarded.
+        // The merged sessions are deleted before the session that replaces them is stored and forwarded. If the
+        // session is just the record's own instant, there is at most one old session, with the same window, which is
+        // overwritten below.
         if session != record_session {
             for (other, value) in nearby_sessions {
                 self.store.put(context, &bytes, other, None, time)?;

@@ -178,6 +178,9 @@ impl<K: Clone + 'static, V: 'static, A: 'static> Aggregator<K, V, A> {
         arrival: &Arrival<'_, K, V>,
     ) -> Result<(), BoxError> {
         let (difference, time) = (self.windows.difference, arrival.flow.timestamp);
+
+        // The scan reaches back twice the difference, to the left window of any earlier record that lies within the
+        // difference of this one. The last start, `time + 1`, is that of this record's right window.
         let starts = (time - 2 * difference).max(0)..=time + 1;
         let windows = self.store.fetch(context, &arrival.bytes, starts, Order::Descending)?;
 

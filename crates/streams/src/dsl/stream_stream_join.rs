@@ -95,6 +95,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let next = &self.place.next;
         let given = next.name.as_deref();
         let part = |suffix: &str| given.map(|name| format!("{name}{suffix}"));
+
+        // A stream is repartitioned only if its key was changed. `copartition` demands equal partition counts of both
+        // sides' source topics, and returns those sources.
         let left = self.repartitioned_for_join(part("-left"));
         let right = other.repartitioned_for_join(part("-right"));
         let sources = left.place.copartition(&right.place);
@@ -103,7 +106,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let names = JoinNames::generate(&mut graph, given, emits_unmatched);
 
         // Define a window store per side (0 is the left), and for left and outer joins the store of unmatched records.
-        // An eager join needs no such store, because it emits an unmatched record at once.
+        // Both kinds emit the left side's, so that flag suffices. An eager join needs no such store, because it emits
+        // an unmatched record at once.
         let materialized = next.store(StoreUse::Join).unwrap_or_default();
         let base = materialized.name.as_deref();
         let store = |side| window_store(&names.window_store(side, base), &materialized, windows);
@@ -415,6 +419,8 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static, L: 'static, R: 'static> Joi
 
         let (key, value) = match (flow.key::<K>(), flow.value::<T>()) {
             (Some(key), Some(value)) => (key, value),
+
+            // A record without a key can never match, so its result need not wait for the window to close.
             (None, Some(value)) if self.side.emits_unmatched => {
                 let unmatched_result = (self.side.join)(Some(value), None);
                 return context.forward(&flow.with_value(Some(&unmatched_result)));

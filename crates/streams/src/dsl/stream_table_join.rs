@@ -85,6 +85,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         join: JoinRow<V, R, J>,
     ) -> KStream<K, J> {
         let given = self.place.next.name.clone();
+
+        // The stream is repartitioned only if its key was changed. `copartition` demands equal partition counts of the
+        // stream's and the table's source topics, and returns those sources.
         let stream = self.repartitioned_for_join(given.clone());
         let sources = stream.place.copartition(&table.place);
 
@@ -118,7 +121,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         let own = stores(buffer.into_iter().collect());
         let join_node = GraphNode::processor(&name, make, own, others);
 
-        // The table's stores are known only at build time, so the grace period is checked then.
+        // A buffered record looks up the row as of its own timestamp, so the table must keep versions for the whole
+        // grace period. The table's stores are known only at build time, so that is checked then.
         let check = move |topology: &crate::topology::Topology| {
             let Some(wait) = wait else { return Ok(()) };
             for store in &table_stores {
@@ -138,6 +142,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KStream<K, V> {
         };
 
         let mut join_node = join_node.checked(Arc::new(check));
+
+        // The flag tells a repartition upstream not to drop the records without a key.
         join_node.takes_null_keys = is_left;
         let node = graph.add_below(&[stream.place.node], join_node);
         drop(graph);
@@ -201,6 +207,7 @@ fn buffered_join<K: 'static, V: 'static, R: 'static, J: 'static>(
             return joiner.join(context, flow);
         };
 
+        // The cause keeps the record's timestamp and headers for the later join, and the place of its input record.
         let record = &context.state.record;
         let cause = Cause {
             timestamp: flow.timestamp,

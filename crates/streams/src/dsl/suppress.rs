@@ -128,6 +128,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
         self.table.send_old_values(true);
         let make = make(&spec.name, &suppressed, wait, (self.keys.clone(), self.values.clone()));
         let mut node = GraphNode::processor(&name, make, stores(vec![spec.clone()]), Vec::new());
+
+        // By this role the graph refuses a suppression of a versioned table when the topology is built.
         (node.role, node.is_versioned) = (Role::Suppress, Some(false));
         let node = graph.add_below(&[self.place.node], node);
         drop(graph);
@@ -174,6 +176,9 @@ fn make<K: 'static, V: 'static>(
 
             // `window_end` is set only if updates are suppressed until their window closes.
             let time = window_end.map_or(flow.timestamp, |end| end(key));
+
+            // `prior` is the key's value before its first buffered change, which lookups in the suppressed table
+            // return meanwhile.
             let change = Waiting { cause, prior: old.clone(), old, new };
             context.state.stores[store].suppress().put(time, keys.serialize(&topic, key)?, change);
 

@@ -177,6 +177,9 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
 
         let own = stores(table.spec.iter().map(|spec| spec.store.clone()).collect());
         let mut node = GraphNode::processor(&name, table.make(), own, Vec::new());
+
+        // The graph calls this role's callback if the input table is versioned. Only a filter needs to know, because
+        // it then may not skip updates from null to null.
         if is_filter {
             let has_versioned_input = table.has_versioned_input.clone();
             node.role =

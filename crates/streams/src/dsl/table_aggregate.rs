@@ -276,6 +276,9 @@ fn aggregate<K: 'static, V: 'static, A: 'static>(
             let Some(key) = flow.key::<K>() else { return Err("the record has no key".into()) };
 
             let bytes = store.key(key)?;
+
+            // `None` reads the latest version. The result has the later of the record's and the old aggregate's
+            // timestamps. The old aggregate is copied, because the aggregators consume it.
             let before = store.get(context, &bytes, None)?;
             let timestamp = before.as_ref().map_or(flow.timestamp, |(_, time)| flow.timestamp.max(*time));
             let before = before.map(|(aggregate, _)| aggregate);

@@ -106,6 +106,7 @@ impl<K: 'static, T: 'static, O: 'static, J: 'static> Side<K, T, O, J> {
         key: &K,
         flow: &Flow<'_>,
     ) -> Result<(), BoxError> {
+        // A waiting change is found by its join, which the merge node stands for, and by its serialized key.
         let join = merge_node(context);
         let key = self.keys.serialize(&self.key_topic, key)?;
 

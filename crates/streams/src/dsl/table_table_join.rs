@@ -134,6 +134,8 @@ impl<K: DefaultSerde, V: DefaultSerde> KTable<K, V> {
             if let Some(spec) = &store {
                 topology.add_store(&spec.store, &[&node])?;
             }
+
+            // Each side looks its keys up in the other table, so it is connected to that table's stores.
             right.stores.iter().try_for_each(|store| topology.connect(&this_name, store))?;
             left.stores.iter().try_for_each(|store| topology.connect(&other_name, store))
         };

@@ -354,6 +354,8 @@ pub(crate) fn aggregate<K: DefaultSerde + Clone, V: 'static, A: 'static>(
                 return Ok(());
             };
             let value = flow.value::<V>();
+
+            // Only a count takes a record without a value.
             if !fold.takes(value) {
                 context.drop_record("it has no value");
                 return Ok(());

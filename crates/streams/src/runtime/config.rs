@@ -455,6 +455,8 @@ impl StreamsOptions {
                 self.cache_bytes = number()? as usize
             }
             "metadata.max.age.ms" => {
+                // The option also sets how often the source topics are checked for changes, and is still passed to the
+                // clients.
                 self.source_check_interval = Duration::from_millis(number()?.max(100));
                 self.clients.push((name.to_owned(), value.to_owned()));
             }

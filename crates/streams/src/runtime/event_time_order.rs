@@ -49,6 +49,9 @@ pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
     let links = links(all);
     let reach: Vec<_> = all.iter().map(|subtopology| downstream(all, &links, subtopology)).collect();
     let is_cyclic = |id: usize| reach[id].contains(&id);
+
+    // A sub-topology with several sources and a store counts as a join. A foreign-key join does not, because its
+    // result does not depend on order. Joins and all stores other than plain key-value ones depend on time.
     let is_join = |subtopology: &Subtopology| {
         subtopology.sources.len() > 1
             && !subtopology.stores.is_empty()
@@ -72,6 +75,9 @@ pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
                 .intersection(&subtopology.sinks)
                 .any(|topic| !is_foreign_key_topic(reader, topic))
         });
+
+        // Tasks take turns by timestamp if they write a link whose order matters. Outside a cycle they also do if the
+        // output must be ordered across tasks, or if they write any link.
         let is_merged = writes_ordered_topic
             || !is_cyclic(subtopology.id)
                 && (output != OutputOrder::Task || !reach[subtopology.id].is_empty());
@@ -85,6 +91,8 @@ pub(super) fn plan(all: &[Subtopology], output: OutputOrder) -> Vec<Stage> {
                 && !topics.is_subset(&loop_inputs)
         };
 
+        // A merge orders only the tasks of one thread. So one thread is needed if the whole output must be ordered, if
+        // a stage downstream depends on time, or if this stage joins a link.
         let needs_one_thread = is_merged
             && (output == OutputOrder::Application
                 || reach[subtopology.id].iter().any(|id| uses_time(&all[*id])))

@@ -100,6 +100,8 @@ impl GlobalReader {
                 && self.task.process(0)?
             {}
             self.report_dropped(shared);
+
+            // This undoes the pauses of the previous iteration, which are decided anew below.
             self.consumer.resume(&inputs)?;
             if behind.is_empty() {
                 return Ok(());

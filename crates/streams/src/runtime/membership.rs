@@ -199,6 +199,8 @@ impl Membership {
             ..Default::default()
         };
         let joined = member.join(&[(PROTOCOL, encode(&subscription)?)]).await?;
+
+        // The topics may have changed since the last join. The refresh also creates the internal topics of new tasks.
         let layout = topic_watch::refresh(shared).await?;
 
         let mut assignments = Vec::new();
@@ -209,6 +211,8 @@ impl Membership {
                 members.insert(id, read(subscription.user_data.as_ref()));
             }
             for (id, share) in assign_tasks(shared, &members, &layout) {
+                // The total number of tasks lets a static member see that an assignment which it inherits is for
+                // another layout.
                 let share = Assignment { tasks: layout.tasks.len(), ..share };
                 assignments.push((id, encode(&assignment_of(&share, &layout))?));
             }
@@ -328,6 +332,7 @@ fn assign_tasks(
         false => assign(members, &tasks, &stateful, options.standbys),
     };
 
+    // Every member learns which instance hosts each stateful task, so that it can route queries.
     let hosts = hosts(members, &shares, &stateful);
     shares.values_mut().for_each(|share| share.hosts.clone_from(&hosts));
     if !shares.values().any(|share| ordered.is_subset(&share.active)) {

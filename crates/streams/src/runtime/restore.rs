@@ -251,6 +251,8 @@ impl Restorer {
                 log.next = first;
             }
         }
+
+        // The stores start at their committed stream times, so that restoring expires what processing had expired.
         self.advance_time(id, &metadata);
         Ok(())
     }
@@ -313,6 +315,10 @@ impl Restorer {
 
         let wanted = self.logs.iter().filter(|(_, log)| tasks.contains(&log.task));
         let wanted: Vec<_> = wanted.map(|(partition, _)| partition.clone()).collect();
+
+        // With `read_committed`, `stable_ends` stop before open transactions. They only show whether a changelog has
+        // settled records. `ends` include open transactions, because one may have committed although its marker is not
+        // written yet.
         let firsts = self.consumer.beginning_offsets(&wanted).await?;
         let stable_ends = self.consumer.end_offsets(&wanted).await?;
         let mut ends = self.ends(&wanted).await?;
@@ -420,6 +426,7 @@ async fn open(
         is_restored: spec.logged,
     };
 
+    // The buffers of `suppress` and of a join's grace period are always kept in memory.
     if !shared.options.is_on_disk(spec.kind)
         || matches!(spec.layout, StoreLayout::Suppress | StoreLayout::Waiting { .. })
     {

@@ -97,7 +97,8 @@ pub(super) fn check_logged(
     }
 
     // The changelog has lost its first records, and no local checkpoint covers them. That is expected for a store
-    // whose entries expire, or if the user has configured deletion.
+    // whose entries expire, or if the user has configured deletion. An expiring store gets a warning only if no record
+    // is left.
     if start > 0 && !changelog.has_checkpoint {
         let text = format!("the records of its changelog {partition} before offset {start} were deleted");
         if !spec.layout.expires() && !changelog.is_deletion_configured {

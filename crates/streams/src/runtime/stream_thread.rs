@@ -132,6 +132,8 @@ impl Worker {
         number: usize,
         query_receiver: QueryReceiver,
     ) -> Result<Self> {
+        // The consumer only reads the partitions that it is given. The thread itself joins the group, commits the
+        // offsets and applies the reset policies.
         let consumer = shared.options.consumer()?.map(|options| {
             options
                 .group_id(shared.application_id())
@@ -326,6 +328,9 @@ impl Worker {
         };
         let closed = self.tasks.extract_if(.., is_closed).count();
         self.shared.metrics.tasks_closed.fetch_add(closed as u64, Ordering::Relaxed);
+
+        // The consumer now reads only the inputs of the tasks that keep running. Those of new tasks follow once they
+        // are restored.
         self.assign_inputs()?;
 
         // `own` tracks the records in flight to the topics that one stage writes and another reads. It keeps only the
@@ -343,6 +348,8 @@ impl Worker {
             share.active.iter().filter(|id| !self.tasks.contains_key(id)).copied().collect();
         for id in new.iter().chain(&share.standby) {
             self.restorer.add(*id, &layout).await?;
+
+            // Opening many stores can take long, which must not count against `max.poll.interval.ms`.
             self.membership.record_poll();
         }
 
@@ -358,6 +365,8 @@ impl Worker {
 
     /// Runs one iteration of poll, process and send.
     async fn work(&mut self) -> Result<()> {
+        // `topic_watch` publishes a new layout when the topics change. Other partitions mean other tasks, which need a
+        // rebalance.
         if self.layout_changes.has_changed().unwrap_or(false)
             && !self.layout_changes.borrow_and_update().has_partitions_of(&self.layout)
         {
@@ -369,6 +378,8 @@ impl Worker {
             return Ok(());
         }
 
+        // Processing waits for the restoration if no task runs yet, or if the order across tasks matters. Otherwise
+        // the restoration gets only a short wait, so that it does not delay the running tasks.
         let is_restoring = !self.restoring.tasks.is_empty();
         if is_restoring {
             self.membership.record_poll();
@@ -426,6 +437,10 @@ impl Worker {
 
         self.process_stages().await?;
         self.answer_queries(None);
+
+        // Send the changelog records whose preceding output has been acknowledged, and pause the inputs whose buffers
+        // are full. Then let the standbys read their changelogs, without waiting, and learn their committed stream
+        // times.
         self.release_changelogs().await?;
         self.pause_full_inputs()?;
         self.restorer.read(Duration::ZERO, &self.restoring.ends).await?;

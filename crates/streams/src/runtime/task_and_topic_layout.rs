@@ -62,6 +62,8 @@ pub(crate) fn plan(topology: &Topology, application_id: &str, existing: &Counts)
             continue;
         }
 
+        // A repartition topic has no retention, because its records are purged once they are processed and committed.
+        // `CreateTime` keeps the records' event times, whatever the broker's default is.
         for name in group.repartition.keys() {
             let configs = vec![
                 ("cleanup.policy", "delete".to_owned()),
@@ -135,6 +137,8 @@ fn count(
             let partners = joined.iter().filter(|group| group.contains(topic)).flatten();
             let copartitioned_count = partners.filter_map(|topic| counts.get(topic)).max().copied();
             let upstream = groups.iter().filter(|group| group.sinks.contains(topic));
+
+            // A sub-topology may read the topic that it writes, and that topic cannot supply its own count.
             let mut sources =
                 upstream.flat_map(|group| &group.sources).filter(|source| *source != topic).peekable();
             let upstream_count = || {

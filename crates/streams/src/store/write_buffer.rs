@@ -128,6 +128,8 @@ impl Changes {
             .into_iter()
             .for_each(|part| self.entries.extend_from_slice(part));
 
+        // Compacting only when garbage exceeds half of the buffer keeps the cost per change constant. `report_size`
+        // updates the total of all write buffers.
         if self.garbage > STEP_BYTES.max(self.entries.len() / 2) {
             self.compact();
         }

@@ -215,6 +215,9 @@ impl Task {
     pub(crate) fn step(&mut self, limits: &Limits<'_>) -> Result<Option<Step>> {
         let pipeline = &mut self.state.pipeline;
         let mut next: Option<usize> = None;
+
+        // Choose the entry with the oldest first record among those that may proceed. `allows` is false for an empty
+        // queue, and a result needs its call to be done.
         for index in 0..pipeline.entries.len() {
             if next.is_none_or(|next| pipeline.front(index) < pipeline.front(next))
                 && pipeline.allows(index, limits)

@@ -68,6 +68,9 @@ pub(super) fn entries(plan: &Plan, mut concurrency: Vec<Option<usize>>) -> Vec<E
         let shares_topic = |entry: usize, other: usize| {
             touched[entry].intersection(&reached[other]).any(|shared| matches!(shared, Resource::Topic(_)))
         };
+
+        // A node has an effect if it uses a store or a topic, or if it has no children and so exists only for what it
+        // does, like `foreach`.
         let has_effect = |node: &usize| {
             !is_async(*node) && (!plan.resources[*node].is_empty() || plan.children[*node].is_empty())
         };

@@ -63,6 +63,8 @@ impl Topology {
                 _ => {}
             }
 
+            // A node without parents is a source. `store_sources` notes for each store the source topics whose records
+            // reach it.
             if node.parents.is_empty() {
                 subtopology.sources.extend(sources.iter().cloned());
             }

@@ -82,6 +82,8 @@ impl Worker {
             let state = &mut running.task.state;
             state.commit_requested = false;
             state.stores.iter_mut().for_each(|store| store.flush(&mut state.outbox));
+
+            // The task's counts of late and dropped records are published.
             self.report(&mut running);
 
             // 0 leaves nothing in the task's cache.
@@ -94,6 +96,7 @@ impl Worker {
 
     /// Commits the offsets and the output of these tasks, and purges the internal topics if that is due.
     async fn commit_tasks(&mut self, changed: &[TaskId]) -> Result<()> {
+        // Changelog records that were held back behind the output must be sent before the offsets are committed.
         self.release_all_changelogs().await?;
 
         let (mut offsets, topics) = (Committed::new(), self.shared.layout.borrow().clone());
@@ -105,11 +108,14 @@ impl Worker {
                 &mut offsets,
             );
         }
-        // A topic that matched a pattern may be gone.
+        // A topic that matched a pattern may be gone. `topics` is the latest layout, which may be newer than
+        // `self.layout`, that of the last join.
         offsets.retain(|input, _| topics.topic_ids.contains_key(&*input.topic));
 
         if !self.output.commit(&offsets, &self.membership).await? {
-            // A rebalance has refused the commit. The tasks' next owner resumes from the last commit.
+            // A rebalance has refused the commit. The tasks' next owner resumes from the last commit. With
+            // exactly-once, the stores hold the effects of a transaction that will be aborted, so the tasks are
+            // dropped.
             return if self.output.is_exactly_once() {
                 self.abort_work("a rebalance refused the commit")
             } else {
@@ -245,7 +251,8 @@ impl ActiveTask {
         // it.
         let has_moved = |index: &usize| self.task.position(*index).offset != self.committed[*index].0;
         let moved: Vec<_> = (0..self.inputs.len()).filter(has_moved).collect();
-        // A punctuation changes the metadata without moving an offset.
+        // A punctuation changes the metadata without moving an offset. So if no offset has moved, those that the group
+        // already has are committed again.
         let is_wanted = |index: &usize| {
             self.awaits_first_commit || moved.contains(index) || moved.is_empty() && self.committed[*index].1
         };

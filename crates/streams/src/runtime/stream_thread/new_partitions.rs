@@ -32,6 +32,8 @@ impl Worker {
             if !self.own.contains_key(&*last.topic)
                 && self.checked_ends.get(&input).is_none_or(|end| last.offset.0 >= *end)
             {
+                // All records up to the end that the consumer knows now were written before the check below, which
+                // therefore covers them too.
                 let end = last.offset.0 + 1 + self.consumer.lag(&input).unwrap_or(0);
                 self.checked_ends.insert(input, end);
                 is_due = true;
@@ -59,6 +61,8 @@ impl Worker {
         if topics.iter().flatten().all(|topic| topic.partitions.len() <= known(&topic.name)) {
             return Ok(false);
         }
+
+        // The refresh creates the internal topics of the new tasks, and tells the other threads of the new partitions.
         topic_watch::refresh(&self.shared).await.map(|_| true)
     }
 }

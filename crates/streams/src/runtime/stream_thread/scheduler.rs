@@ -278,7 +278,7 @@ impl Worker {
                 }
 
                 // In a stage that reads its own output again, a new record must not run ahead of those that are still
-                // in that loop.
+                // in that loop. `idle` is `None` if `max.task.idle.ms` is -1, and then nothing waits.
                 if stage.waits_for_loop
                     && policy.idle.is_some()
                     && !self.progress[stage.subtopology].admit_to_loop(next.timestamp, is_looped)
@@ -301,6 +301,8 @@ impl Worker {
                 }
 
                 self.progress[stage.subtopology].last_timestamp = next.timestamp;
+
+                // If this record was the last one buffered for its input, that input may now close the gate.
                 if running.task.buffered_offsets(next.input).is_none() {
                     gate = gate.min(self.gate(stage, running));
                 }
@@ -314,7 +316,8 @@ impl Worker {
         self.shared.metrics.processed.fetch_add(processed, Ordering::Relaxed);
 
         // The watermark is the timestamp of the record that has to wait, or the earliest that an empty input may
-        // deliver.
+        // deliver. For a lagging input that is unknown. A merged stage runs in timestamp order, so it reports its last
+        // timestamp, and any other reports 0.
         Ok(waiting.unwrap_or(i64::MAX).min(match gate {
             Gate::Lagging if stage.is_merged => self.progress[stage.subtopology].last_timestamp,
             Gate::Lagging => 0,

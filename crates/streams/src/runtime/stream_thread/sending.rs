@@ -74,6 +74,8 @@ impl Worker {
 
     /// Sends what a task has written, except for up to `cache_bytes` of changelog records, which stay in its cache.
     pub(super) async fn send_beyond(&mut self, running: &mut ActiveTask, cache_bytes: usize) -> Result<()> {
+        // With a cache, the changelog records of stores for which only a key's last record matters go into it. What
+        // exceeds `cache_bytes` comes back into the outbox.
         if self.cache_share() > 0 {
             let (state, cache) = (&mut running.task.state, &mut running.changelog_cache);
             let is_cacheable = |record: &mut Record| {
@@ -95,6 +97,9 @@ impl Worker {
             {
                 running.has_changelog_records[store] = true;
                 let observer = &running.ends[store].observer;
+
+                // `hold_session` moves a merged session ahead of the deletions of its parts, so that a crash between
+                // them counts records twice instead of losing them.
                 if holds_changelogs && matches!(stores[store], StateStore::Session(_)) {
                     self.held.hold_session(record, observer);
                 } else if holds_changelogs {

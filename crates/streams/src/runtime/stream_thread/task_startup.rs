@@ -160,6 +160,9 @@ impl Worker {
         {
             store.derive_time(if is_exact { i64::MAX } else { metadata.partition_time })?;
         }
+
+        // Without metadata, the commit does not say up to when final results were emitted. `lacks_emit_time` makes the
+        // operator derive that from the stream time.
         for store in &mut task.state.stores {
             let closed = metadata.close_time(&store.log().store);
             if let Some(time) = store.time() {
@@ -175,7 +178,9 @@ impl Worker {
             store.log().enabled && self.restoring.ends.get(&changelog).is_some_and(|end| end.0 > 0)
         });
 
-        // State that begins now depends on the present partition counts, so an earlier count is not kept.
+        // State that begins now depends on the present partition counts, so an earlier count is not kept. A task with
+        // stores commits before its first record if an input has no such count on record yet, or if one of its input
+        // topics is gone.
         let stores = &task.state.stores;
         let begins_state =
             !stores.is_empty() && !stores.iter().any(|store| metadata.has_state(&store.log().store));
