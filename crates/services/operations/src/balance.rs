@@ -248,6 +248,8 @@ impl Plan {
             let recreated =
                 target.replicas.iter().filter(|broker| self.target.recreated.contains(&(index, **broker)));
             let recreated: Vec<NodeId> = recreated.map(id).collect();
+
+            // A log directory is named only for a broker that has several to choose from.
             let directories =
                 target.replicas.iter().filter(|broker| survey.brokers[**broker].directories.len() > 1);
             let directories = directories.filter_map(|broker| {

@@ -262,7 +262,9 @@ impl Run<'_> {
         let originals = read_originals(self.session, wanted.collect()).await?;
         let mut records = Vec::new();
         for (origin, letter) in own {
-            // The topic may have been deleted and created again. Without an id in the dead letter, only a much younger record shows that.
+            // The topic may have been deleted and created again. Without an id in the dead letter, only a much younger
+            // record shows that. A record with another leader epoch has taken the offset after a truncation, and is
+            // not the original either.
             let topic_id = self.layouts[&*origin.0.topic].as_ref().map(|topic| topic.id.to_string());
             let is_plausible = |original: &ConsumerRecord| match header(&letter, "topic.id") {
                 None => original.timestamp <= letter.timestamp.saturating_add(FUTURE_MS_MAX),

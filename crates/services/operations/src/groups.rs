@@ -449,6 +449,8 @@ pub async fn plan_reset(
         Position::Forward(count) => Some(count),
         _ => None,
     };
+
+    // `check_reached` refuses an offset that is beyond the log end of every partition.
     if shift.is_none() {
         to.check_reached(logs.values().map(|log| log.end))?;
     }

@@ -153,6 +153,7 @@ impl<'a> Mirror<'a> {
         patterns: Option<&str>,
         mut progress: impl FnMut(&str),
     ) -> Result<Status> {
+        // The pattern `.*` matches every topic, so it means the whole mirror, like no pattern.
         let patterns = patterns.filter(|list| list.trim() != ".*");
         let mut before = self.status().await?.select(patterns)?;
 
@@ -196,6 +197,8 @@ impl<'a> Mirror<'a> {
             retain_affected(&mut before);
         }
 
+        // The action is done once the leaders of the topics in `before` have applied it. For a whole mirror, no other
+        // topic may still be on its way to a stop either.
         let is_done = |status: &Status| {
             status.mirror.waiting_for.first().inspect(|reason| progress(reason));
             let are_others_done = !is_whole

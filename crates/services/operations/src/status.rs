@@ -93,6 +93,7 @@ pub async fn check(session: &Session, services: Services) -> Result<Status> {
         report.parts.extend(mirrors.into_iter().flatten().flatten().map(part_of_mirror));
     }
 
+    // A topic is abandoned if its source has stopped writing it while other parts of a pipeline still read it.
     report.find_abandoned_topics();
     report.put_causes_first();
     Ok(status)

@@ -128,7 +128,8 @@ impl Survey {
             brokers.entry(*name).or_insert(down);
         }
 
-        // The planner knows brokers, racks and topics by index. A rack's index is that of its first broker.
+        // The planner knows brokers, racks and topics by index. A rack's index is that of its first broker. A running
+        // broker counts as cordoned if none of its log directories is open, that is, accepts new replicas.
         let brokers: Vec<Broker> = brokers.into_values().collect();
         let indexes: BTreeMap<NodeId, usize> = brokers.iter().map(|broker| broker.id).zip(0..).collect();
         let mut survey = Self {
@@ -172,12 +173,15 @@ impl Survey {
             };
             let lost: Vec<usize> = replicas.iter().copied().filter(is_lost).collect();
 
-            // Each replica must be either lost or in sync, and not both.
+            // A lost replica can be removed before it is replaced only if all other replicas are in sync. So each
+            // replica must be either lost or in sync, and not both, and no reassignment may be in flight.
             let may_recreate = !is_in_flight
                 && replicas
                     .iter()
                     .all(|broker| lost.contains(broker) != row.isr.contains(&survey.brokers[*broker].id));
 
+            // `survey.layout` gets the replicas that the partition will have once its reassignment ends, and
+            // `survey.partitions` those that it had before.
             let of = |values: &HashMap<TopicPartition, u64>| values.get(&name).copied().unwrap_or(0);
             survey.layout.partitions.push(plan::Partition {
                 topic,

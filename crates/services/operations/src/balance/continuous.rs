@@ -142,6 +142,9 @@ impl Balancer {
         // replicas.
         let (lost, absent): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
             down.iter().partition(|id| self.down_since[id].elapsed() >= self.lost_timeout);
+
+        // `sample` is the time for which the plan measures the write traffic: at most a tenth of the interval between
+        // rounds.
         let (lost_ids, sample) =
             (Vec::from_iter(lost.iter().map(|id| id.0)), MAX_SAMPLE.min(self.interval / 10));
         let goal = Goal::Drain(lost);
@@ -154,7 +157,8 @@ impl Balancer {
 
         let (moves, mut obstacles) = (plan.moves(), plan.target.obstacles.clone());
         // Lost replicas are always repaired. Other moves wait while a broker is absent, and while an operator's
-        // reassignment is in flight, which keeps its own throttle.
+        // reassignment is in flight (`is_resumed`), which keeps its own throttle. With an unfinished round, the
+        // reassignments in flight are taken to be that round's, and are continued.
         let needs_repair = moves.iter().any(|planned| planned.is_repair);
         let has_other_work = !unfinished.is_empty() || (!moves.is_empty() && !plan.is_resumed());
         let is_due = needs_repair || (absent.is_empty() && has_other_work);

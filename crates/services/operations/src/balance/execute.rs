@@ -155,6 +155,8 @@ pub(super) async fn run(
         report(&run.progress);
     }
 
+    // `forget_finished` deletes the replication factors that repairs have recorded, for the partitions that have their
+    // replicas again. A new order of replicas moves no leader by itself, so an election follows.
     throttle::clear(admin).await?;
     recreate::forget_finished(admin).await?;
     elect_preferred_leaders(admin).await?;
@@ -211,6 +213,8 @@ impl Run<'_> {
         }
 
         // The throttles and directories are set before the reassignment, which starts the copying at once.
+        // `remove_lost` first takes away each lost replica that is to be recreated on its own broker, so that the
+        // reassignment can add it again.
         self.update_throttles(new).await?;
         recreate::remove_lost(self.admin, new).await?;
         self.choose_directories(new).await?;
@@ -300,6 +304,8 @@ impl Run<'_> {
             }
             Some(_) => {}
         }
+
+        // The finished moves are no longer in `in_flight`, so this takes their replicas off the throttled lists.
         self.update_throttles(&done).await
     }
 

@@ -73,6 +73,7 @@ fn solve(survey: &Survey, too_small: &[Vec<usize>], balances: bool) -> Target {
         }
 
         // A lost replica goes to another broker if possible, and is otherwise recreated on its own broker.
+        // `candidates` counts the brokers on which the partition may have replicas.
         let mut partition = submitted.clone();
         partition.replicas.retain(|broker| !current.lost.contains(broker));
         partition.excluded = [&too_small[index][..], &current.lost].concat();

@@ -98,6 +98,9 @@ impl IcebergSink {
             sink.check_history(session, topic, policy).await?;
             return Ok(sink);
         }
+
+        // An empty topic gives no evidence, so `has_table_topic` asks Connect whether a CDC connector has created it
+        // for change events.
         if sample.is_empty() && has_table_topic(session, topic).await? {
             // Only the topic of a table with a key is compacted.
             sink.apply_change_events(is_compacted);
@@ -118,7 +121,9 @@ impl IcebergSink {
             sink.warnings.push("This view's records are plain JSON, so a new table has doubles for its decimals, and text for its times. For exact types, drop the view and create it again.".to_owned());
         }
 
-        // Decide whether records replace rows, and by which field or key.
+        // Decide whether records replace rows, and by which field or key. A record has a row key if all fields of its
+        // key are also in its value. `capture_of` finds the CDC connector that writes the topic, whose plain rows are
+        // then updates by that key.
         let has_row_keys = !sample.is_empty() && sample.iter().all(Sampled::has_key_in_value);
         let operation_field = OPERATION_FIELDS
             .into_iter()

@@ -99,6 +99,9 @@ impl Mirror<'_> {
         let missing = "The source has no mirror of this cluster with promoted or failed-over topics. If it has several, give the name of one.";
         let mut forward =
             forward.pop().ok_or_else(|| Error::new(ErrorKind::NotFound, missing))?.select(patterns)?;
+
+        // Topics that `topics.exclude` has released from the mirror belong to the other cluster now, so they are
+        // reversed only if the user names them.
         if patterns.is_none() {
             forward.remove_excluded();
         }
@@ -127,6 +130,8 @@ impl Mirror<'_> {
         // a whole mirror that has stopped is reversed.
         let patterns = (patterns.is_none() && forward.mirror.state == State::Stopped)
             .then(|| forward.mirror.started.clone().unwrap_or_else(|| ".*".to_owned()));
+
+        // The new mirror inherits the filters of the former one. The user's settings come last, and so win.
         let settings = forward.mirror.filters.clone().into_iter().chain(settings).collect();
 
         let diverged = self.diverged(&mut forward).await?;

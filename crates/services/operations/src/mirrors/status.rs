@@ -64,6 +64,7 @@ pub async fn list(admin: &Admin) -> Result<Vec<Status>> {
         responses.pop().transpose()?;
     }
 
+    // If several brokers report as a mirror's coordinator, the report with the newest version of its definition wins.
     let mut mirrors = BTreeMap::<String, (Option<CoordinatorReport>, Vec<PartitionReport>)>::new();
     for report in responses.into_iter().flatten().flatten().flatten() {
         let (coordinator, partitions) = mirrors.entry(report.name).or_default();

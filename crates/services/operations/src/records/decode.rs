@@ -101,6 +101,8 @@ impl Decoder {
                 widths.insert(bytes.len());
             }
 
+            // Integers are assumed only if all data has one width. A mix of the widths of `Int32` and `Int64` has no
+            // usual format, so that each record is judged by itself.
             match Vec::from_iter(widths)[..] {
                 [width @ (4 | 8)] if 2 * binary > all => Format::integer_of(width),
                 // Much other data is two bytes long, so `Int16` needs more evidence.
@@ -199,6 +201,8 @@ impl Decoder {
             }
         };
 
+        // The topic's usual format wins over what a single record looks like: an integer may happen to be printable,
+        // and other binary data may happen to have the width of an integer.
         let decoded = match chosen {
             Format::Auto | Format::Registry if let Some(decoded) = self.with_schema(record, is_key) => {
                 decoded

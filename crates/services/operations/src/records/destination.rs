@@ -134,17 +134,24 @@ impl<'a> Destination<'a> {
     /// An unknown topic, or an unreachable cluster.
     pub async fn open(session: &'a Session, topic: &str, options: WriteOptions) -> Result<Self> {
         let evidence = Evidence::gather(session, topic, &options).await?;
+
+        // A missing topic gets this far only if the caller may create it. `open` creates nothing, so the destination
+        // is then only for a dry run.
         let options = WriteOptions { is_dry_run: options.is_dry_run || !evidence.exists, ..options };
         let partitioning = evidence.partitioning();
         let Evidence { exists, sample, configs, notes, .. } = evidence;
         let limits = Limits::new(&configs, time::now_ms(), options.is_compressed);
 
+        // `decoder` infers the formats from the sample. It would misread records in formats that the user has chosen,
+        // so those get a `previewer`.
         let mut decoder = Decoder::new(session, topic, Default::default());
         decoder.learn(&sample);
         let formats = options.choices.each_ref().map(|choice| choice.format);
         let previewer = (formats != [Format::Auto; 2]).then(|| Decoder::new(session, topic, formats));
 
         // `choices[1]` is the choice for values. It is open if the user has named neither a format nor a schema.
+        // Without records to show their schema, the registry is searched for a subject that is named after the topic
+        // and one of its types, as `TopicRecordNameStrategy` does.
         let record_subject = match options.choices[1].is_open() && sample.records.is_empty() {
             true => registry::record_subject(session, topic).await,
             false => None,

@@ -181,7 +181,8 @@ impl Encoder {
             format => vec![Encoding::Plain(format)],
         };
 
-        // A choice is open if the user has named neither a format nor a schema.
+        // A choice is open if the user has named neither a format nor a schema. `may_be_floats` and `width` let
+        // `is_unlike_sample` drop bytes that the topic's consumers would misread.
         if choice.is_open()
             && let Some(usual) = decoder.usual(is_key)
         {
@@ -189,6 +190,8 @@ impl Encoder {
             encoder.width =
                 widths.first().copied().filter(|_| is_key && widths.len() == 1 && usual == Format::Hex);
         }
+
+        // The keys of a windowed table have the window's times as a suffix, which needs an encoder of its own.
         if is_key && choice.is_open() {
             encoder.windows = WindowEncoder::infer(sample, decoder);
         }

@@ -158,6 +158,9 @@ pub fn records(destination: &mut Destination<'_>, bytes: &[u8], mut options: Opt
         }
         _ => Form::Value,
     };
+
+    // The user has declared that the file has whole records. If no known form is recognized, they are read as a dump
+    // of another tool.
     if form == Form::Value && options.file_type == Some(FileType::Records) {
         form = Form::Dump;
     }

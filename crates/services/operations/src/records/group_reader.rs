@@ -88,6 +88,8 @@ impl GroupReader {
             .filter_map(|(partition, high)| Some((high.ok()?.offset.0 - logs[&partition].end).max(0)));
         warnings.extend(scan::held_back_warning(held_back.sum()).filter(|_| !query.follow));
 
+        // Unless the topics are followed, the ends are fixed now, so that records that arrive later do not prolong the
+        // read.
         let mut ends = None;
         if !query.follow {
             ends = Some(query.end.unwrap_or(Position::End).resolve_end(admin, &logs).await?);

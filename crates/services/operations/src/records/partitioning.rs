@@ -107,7 +107,8 @@ impl Partitioning {
             *candidate == Partitioner::Murmur2 || (count as f64).powi(known.len() as i32) >= ODDS
         };
 
-        // If no hash fits the present number of partitions, the topic may have grown, so smaller numbers are tried.
+        // If no hash fits the present number of partitions, the topic may have grown, so smaller numbers are tried. A
+        // key may then be in either of two partitions, so it counts only as the evidence of a topic with 2 partitions.
         let current = Partitioner::ALL.into_iter().find(|candidate| fits(candidate, count));
         let partitioner = match current {
             Some(candidate) => Some(candidate).filter(|candidate| is_evident(candidate, count)),

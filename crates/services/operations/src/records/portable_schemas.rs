@@ -168,6 +168,9 @@ impl Importer {
             let subject = exported.subject.replace(TOPIC, &destination.topic);
             let Members { definition, referenced } = serde_json::from_value(json!(exported.schema))
                 .map_err(|error| Error::invalid(error.to_string()))?;
+
+            // Unless the user allows new versions, `check_version` refuses a schema that would replace the latest
+            // version of a subject, which producers may be using.
             let check_versions = || {
                 check_version(&registry, &subject, &definition)?;
                 referenced
@@ -222,6 +225,9 @@ impl Importer {
                     return Err(Error::from(error).at(format!("No record was written. Subject {subject}")));
                 }
             };
+
+            // The new id is of the same kind as the old one: a GUID if the old one was and the registry has returned
+            // one, and otherwise a number.
             let guid = guid.and_then(|guid| u128::from_str_radix(&guid.replace('-', ""), 16).ok());
             new_ids.insert(
                 *old,

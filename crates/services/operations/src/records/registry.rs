@@ -258,8 +258,9 @@ pub(super) fn writable_types(
         _ => None,
     });
     if schemas.is_empty() {
-        // A value follows the latest version of its subject. A key keeps the schema of the sample, because the schema
-        // id is part of the key's bytes.
+        // A value follows the latest version of its subject, unless the sample has its schema ids in headers. A key
+        // keeps the schema of the sample, because the schema id is part of the key's bytes. Without a sample, both
+        // follow the latest version.
         if seen.is_empty() || !is_key && !seen.iter().any(|typed| typed.is_in_header) {
             let names = seen.iter().map(Typed::name).chain([None]).collect::<std::collections::BTreeSet<_>>();
             for name in names {
@@ -273,6 +274,9 @@ pub(super) fn writable_types(
     for schema in &schemas {
         let of_schema: Vec<_> =
             seen.iter().filter(|typed| typed.record_type.schema().definition == schema.definition).collect();
+
+        // A Protobuf schema may define several types. The user's choice wins, then the types that the sample uses, and
+        // otherwise all are candidates.
         let own = match &choice.message {
             Some(name) => RecordType::all(schema, Some(name)),
             None => {

@@ -99,6 +99,9 @@ impl<'a> Replay<'a> {
         let start = if query.start == Start::Newest { Start::Oldest } else { query.start };
         let query = Query { follow: false, start, ..query };
         let mut scan = Scan::open(session, query.clone()).await?;
+
+        // The source topic is opened as a `Destination` only to learn how it is encoded and partitioned. Nothing is
+        // written through it.
         let source = Destination::open(session, &query.topic, WriteOptions::default()).await?;
 
         // The replay is pinned to these offsets, so that it sends no record that arrives after the plan.
@@ -172,6 +175,8 @@ impl<'a> Replay<'a> {
             }
             let mut destination =
                 Destination::open(self.session, &topic, self.options.clone()).await.map_err(at)?;
+
+            // `check_source` adds a note if the source's records have none of the target's formats and types.
             if self.target.is_some() {
                 destination.check_source(&mut self.source);
             }

@@ -76,7 +76,9 @@ impl Sample {
                 && unread.iter().all(|log| log.is_empty());
             affordable = window * BYTES_WANTED / bytes.max(1);
 
-            // `with(false)` yields the records whose value is not empty.
+            // `with(false)` yields the records whose value is not empty. A larger window is tried only if there is
+            // more to read and it is affordable: after the first window unless that `suffices`, and while there are no
+            // values.
             let has_values = sample.with(false).next().is_some();
             if sample.is_complete
                 || affordable <= window

@@ -165,13 +165,17 @@ impl Scan {
 
         let Offsets { spans: mut queued, ends, held_back } =
             offsets(session, &reader, &query, &topic).await?;
+
+        // To know the newest record of each key, the logs are read once beforehand. That read goes to the log ends,
+        // because a record after the query's end also replaces an earlier one.
         let mut latest = None;
         if query.is_latest_only && !query.follow {
             latest = Some(LatestOffsets::read(&mut reader, up_to_ends(&queued, &ends)).await?);
         }
 
         // Without a search, a limit is met by choosing the page of offsets beforehand. A search must find its matches
-        // first.
+        // first. A page needs one span for each partition, which a resumed query may not have. `beyond` gets the
+        // offsets outside the page, which are not read but count as remaining.
         let is_search = predicate.is_some() || text.is_some() || query.key.is_some() || latest.is_some();
         let newest = query.start == Start::Newest;
         let has_one_span_per_partition =
@@ -260,6 +264,9 @@ impl Scan {
             let mut seen = BTreeSet::new();
             self.reader.start(self.queued.extract_if(.., |span| seen.insert(span.partition)))?;
         }
+
+        // A scan that follows all partitions also follows those that are added later. `status` is the watch that
+        // reports them.
         if let Some(status) =
             self.status.as_mut().filter(|status| self.follows_all && status.has_changed().unwrap_or(false))
         {
@@ -484,6 +491,8 @@ async fn offsets(
         });
     }
 
+    // `check_reached` refuses a start that is beyond the end of every partition. It gets the high watermarks, because
+    // an offset that an open transaction holds back does exist.
     query.start.check_reached(high_watermarks.iter().map(|(_, high)| *high))?;
     let admin = session.admin().await?;
     let logs: Logs = partitions

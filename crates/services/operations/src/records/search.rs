@@ -87,7 +87,8 @@ impl Search {
         }
 
         if reader.open.is_empty() {
-            // The braces copy `unread`, so the window is not removed from it here.
+            // A partition is read only while it has no match waiting to be released. The braces copy `unread`, so the
+            // window is not removed from it here.
             let windows = self.partitions.values_mut().filter(|partition| partition.needs_reading());
             let windows: Vec<_> = windows
                 .map(|partition| *partition.window.insert({ partition.unread }.take(size, newest)))

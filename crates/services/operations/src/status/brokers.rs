@@ -72,7 +72,9 @@ async fn gather_through(admin: &Admin, status: &mut Status) -> Result<()> {
 
     let requests = Vec::from_iter(ids.iter().map(|id| timeout(RESPONSE_TIMEOUT, ask(admin, *id))));
 
-    // If the quorum does not respond in time, it stays `None`, which `judge_cluster` reports.
+    // If the quorum does not respond in time, it stays `None`, which `judge_cluster` reports. Its error is returned
+    // only at the end, so that `status` keeps the brokers' findings. `stuck_disks` asks the fenced brokers whether a
+    // hung disk is the cause.
     let of_quorum = async {
         let quorum = timeout(RESPONSE_TIMEOUT, admin.describe_quorum()).await.ok().transpose();
         quorum.map(|quorum| cluster.quorum = quorum)

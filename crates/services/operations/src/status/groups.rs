@@ -98,7 +98,7 @@ pub(super) async fn check(session: &Session) -> Result<GroupWarnings> {
     }
 
     // Only groups whose offsets are older than the stall limit are candidates. The next records of the most important
-    // ones are read to confirm it.
+    // ones are read to confirm it: groups with members come first, and then those with the largest lag.
     let behind =
         std::collections::BTreeSet::from_iter(lagging.iter().flat_map(|(group, _)| group.topic_names()));
     topics.retain(|name, _| behind.contains(name));

@@ -44,6 +44,8 @@ pub(super) fn of_export(
         records.push(record);
     }
 
+    // `source` is how the exported topic was partitioned, and `check` keeps only the schemas that will be registered.
+    // `times` is set only if a key is in several partitions, and `in_order` then merges the partitions by time.
     let source = source_partitioning(&records, count, destination);
     importer.check(destination)?;
     let times = merge_times(&records);

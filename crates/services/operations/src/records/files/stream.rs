@@ -64,6 +64,7 @@ impl Stream {
             return import.records(destination, &items);
         }
 
+        // An export is held until the input ends, because its schemas must all be known before they are registered.
         self.held_bytes += items.iter().map(|(_, item)| item.len()).sum::<usize>();
         check_size(self.held_bytes)?;
         self.held.extend(items);

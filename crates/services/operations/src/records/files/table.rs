@@ -105,6 +105,9 @@ pub(super) fn objects(
             "{unit} {header_number}: the header has the column '{twice}' twice"
         )));
     }
+
+    // Rows that repeat the header are skipped. With a single column they are kept, because one cell may equal its
+    // column's name by chance.
     let (repeated, rows): (Vec<&Row>, Vec<&Row>) =
         rows.iter().partition(|(_, cells)| header.len() > 1 && cells == header);
     if let Some((number, cells)) = rows.iter().find(|(_, cells)| cells.len() > names.len()) {
