@@ -108,6 +108,8 @@ impl Backup {
     /// # Errors
     /// Those of [`Backup::run`].
     pub async fn run_on(&self, api: &dyn ClusterApi) -> Result<Vec<String>> {
+        // The copy of the last backup is taken out, and put back only by a run that saves everything. So the run after
+        // a failure starts from the store.
         let last = self.last.lock().take();
         let time = api.now_ms();
         let (cluster_id, brokers) = api.brokers().await?;
@@ -124,6 +126,9 @@ impl Backup {
         let Some(incarnation) = incarnation(&topics) else { return Ok(Vec::new()) };
         let folder = Folder::of(&self.prefix, incarnation);
         let own = takeover::identity(cluster_id.clone(), &topics);
+
+        // With a group coordinator offline, the list of groups would be incomplete without any error, so the backup
+        // fails instead.
         check_coordinators(&topics)?;
 
         let journal = journal::Journal::read(api, &topics).await?;
@@ -153,6 +158,9 @@ impl Backup {
             topic.is_compacted &= !self.excluded.iter().any(matches);
         }
 
+        // The copy in memory is not trusted after a pause, in which another broker may have written a later backup.
+        // `forget_truncated` then drops from `previous` the mirrored topics that were truncated since, so nothing
+        // builds on their old records.
         let last = last.filter(|last| last.is_current(incarnation, time));
         let mut previous = match &last {
             Some(last) => last.saved.clone(),
@@ -185,6 +193,8 @@ impl Backup {
             mirrored::forget_truncated(api, &mut cluster, &mut previous).await?;
         }
 
+        // `observed` is what the cluster reported, before `write_full` adds the records. Later runs compare with it to
+        // see whether anything has changed.
         let observed = cluster.clone();
         left_out.extend(self.write_full(api, incarnation, &own, &journal, &mut cluster, &previous).await?);
         if left_out.is_empty() && has_all_compacted_records(&cluster) {
@@ -357,6 +367,7 @@ impl Backup {
                     }
                 }
 
+                // A partition that is too large or has failed keeps the records of the previous backup.
                 if let Some(before) = before {
                     partition.keep_records_of(before);
                 }

@@ -205,6 +205,8 @@ impl ClusterApi for Connected<'_> {
             // The `true` reads only committed records, so the end offset below is the last stable offset.
             let mut reader = Reader::new(self.session, &partition.topic, true).await?;
             let index = partition.partition.0;
+
+            // A batch that decompresses to more than this limit fails the read, so that it cannot exhaust the memory.
             reader.consumer.limit_decompression(BATCH_BYTES_MAX);
             let stable =
                 reader.consumer.end_offsets(&[partition]).await?.into_values().next().map_or(0, |end| end.0);

@@ -168,6 +168,8 @@ impl SegmentReader<'_> {
             extent.damaged.push(*damaged);
         }
 
+        // The history of leader epochs in the newest segment decides which segments belong to the log, because those
+        // of different leaders may overlap.
         if let Some(newest) = remote.newest() {
             let history = RemoteStart::after(&self.indexes(newest, &extent).await?, Offset::ZERO).history();
             (extent.spans, extent.newest) =
@@ -235,6 +237,8 @@ impl SegmentReader<'_> {
         (remote, extent): (&RemoteLog, &Extent),
         log_start: Offset,
     ) -> Result<Option<Rebuilt>, StoreError> {
+        // The segment is not needed if another with the same start is at least as large or is a gap, or if a later one
+        // begins at or below the log start.
         let start = damaged.start;
         let is_replaced = |other: &Arc<RemoteSegment>| {
             (other.start == start && (other.size >= size || other.is_gap()))

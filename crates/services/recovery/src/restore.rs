@@ -138,6 +138,8 @@ impl Restore {
     /// # Errors
     /// Those of [`Restore::execute`].
     pub async fn execute_on(&self, cluster: &dyn ClusterApi, progress: &dyn Fn(&str)) -> Result<Report> {
+        // `saved_connectors` fails if a saved connector already runs in the cluster, so it comes before the first
+        // change.
         let mut saved_connectors = self.saved_connectors(cluster).await?;
         let journal = self.take_store(cluster, progress).await?;
         let mut outcome = Outcome::default();
@@ -295,6 +297,9 @@ impl Restore {
     ) -> Result<Vec<TopicDescription>> {
         // `brokers` is the number of running brokers.
         let (present, brokers) = (cluster.topics().await?, cluster.brokers().await?.1.len());
+
+        // The producer ids that the cluster assigns from now on must not occur in the restored segments. `producer_id`
+        // is above all that were issued before now.
         let producer_id = ProducerId::unused_at(WallTime(cluster.now_ms()));
 
         let mut names = Vec::new();
@@ -313,6 +318,9 @@ impl Restore {
             };
             new.replication_factor =
                 Some(topic.replication_factor.min(brokers) as i16).filter(|factor| *factor > 0);
+
+            // `WHILE_WRITING` lifts the limits on timestamps and sizes, so that the topic accepts all its saved
+            // records. Those configs are removed once the records are written.
             if topic.is_compacted {
                 new.configs
                     .extend(configs::WHILE_WRITING.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -385,6 +393,8 @@ impl Restore {
                 }
                 let since = *since;
 
+                // `done` has the partitions that continue after their stored records. `trim` deletes again the records
+                // below the saved log start offset, which the store may still have.
                 if done.len() == topic.partitions.len() {
                     self.trim(cluster, &name, &mut done).await?;
                     outcome.partitions.extend(

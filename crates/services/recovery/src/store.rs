@@ -181,6 +181,8 @@ impl ObjectStorage {
         step: impl Future<Output = object_store::Result<T>>,
     ) -> Result<T, StoreError> {
         let step = async {
+            // An unmounted share would look empty to a listing, and a write would go to the local disk below it. So
+            // these two first check that a directory store is still the one that was opened.
             if matches!(verb, "write" | "list") {
                 self.check_root().await?;
             }
@@ -194,6 +196,9 @@ impl ObjectStorage {
             }
             Ok(Err(error)) => {
                 let cause = cause(&error);
+
+                // An S3 bucket may have refused the write because of its checksum header. It then switches to its
+                // other client for the next attempt.
                 if let Some(bucket) = self.bucket.as_ref().filter(|_| verb == "write") {
                     bucket.on_failed_write(&self.store, &cause);
                 }

@@ -122,6 +122,9 @@ impl Restore {
         let own = incarnation(&present);
 
         let inventory = Inventory::list(&*store, prefix).await?;
+
+        // Unless the user names a backup, a repeated run uses the one that the journal names, if the store still has
+        // it.
         let from = from.or(journal.last_backup.filter(|id| inventory.backups.contains(id)));
         let mut candidates = read_candidates(&*store, prefix, &inventory, own, from).await?;
         let heartbeat = |Candidate { id, saved, .. }: &Candidate| {
@@ -188,6 +191,8 @@ impl Restore {
         plan.open = present.iter().filter(is_restored).map(|topic| topic.name.to_string()).collect();
         plan.report_topics_closed_by_other_restores(&present, &closed);
 
+        // The groups and internal topics of SQL queries whose statements were not saved are dropped. Those queries
+        // would adopt the stale offsets and state when they are created again.
         plan.leave_out_sql_state();
 
         // The argument says that there should be a backup, but there is none.
@@ -262,6 +267,9 @@ impl Restore {
         inventory: &Inventory,
     ) -> bool {
         let (name, id) = (folder.name.to_string(), folder.id.0.to_string());
+
+        // `is_older` says that the folder's last object was stored before the backup. The `neighbors` are other
+        // clusters whose key prefix also covers this folder.
         let is_older = stored.modified < self.saved.time;
         let path = folder.path(&self.settings.key_prefix);
         let neighbors =

@@ -86,7 +86,8 @@ impl Restore {
             let next = Offset(self.layout(name, index).next);
 
             // The gaps of an earlier restore that no record follows are deleted, because they would hide objects that
-            // were put back since.
+            // were put back since. Their objects go in the reverse order of an upload, so that no manifest outlives
+            // the objects that it describes.
             for gap in &extent.stale_gaps {
                 for kind in ObjectKind::ALL.into_iter().rev() {
                     self.store.delete(&gap.key(&self.settings.key_prefix, kind)).await?;
@@ -118,7 +119,8 @@ impl Restore {
 
             let partition = RemotePartition::new(name.into(), id, PartitionIndex(index as i32));
 
-            // The gap's segment id is derived from the topic id, the partition and the time.
+            // The gap's segment id is derived from the topic id, the partition and the time. Transactions that are
+            // open before the gap stay open, for the partition's leader to abort.
             let unique =
                 Uuid::from_u128(id.0.as_u128() ^ ((index as u128) << 64 | u128::from(now_ms.unsigned_abs())));
             let gap = Rebuilt::gap(

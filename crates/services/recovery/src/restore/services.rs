@@ -163,6 +163,8 @@ impl Restore {
                 ));
             }
 
+            // The record that stops the connector comes before its configuration, so that a running worker never
+            // starts it.
             let records =
                 [stop_connector(name, &connector)].into_iter().chain(own.is_none().then_some(config));
             cluster.write(records.collect()).await?;

@@ -32,7 +32,9 @@ impl Restore {
         let mut starts = done.or(self.journal.get(self.backup(), &step)).unwrap_or_default().to_vec();
         starts.resize(topic.partitions.len(), 0);
         if done.is_none() {
-            // The topic may have been deleted and created again since the last run.
+            // The topic may have been deleted and created again since the last run, and then ends below the noted
+            // start. Before the first write, a partition may have only the markers that a service writes when it
+            // starts.
             for (index, start) in starts.iter_mut().enumerate() {
                 let end = cluster.end_of(&place(index).partition()).await?;
                 if end < *start
