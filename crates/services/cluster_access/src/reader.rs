@@ -184,7 +184,8 @@ impl Reader {
             self.last_progress = Instant::now();
         }
 
-        // The read has stalled if spans are still open and no partition has moved for three API timeouts.
+        // The read has stalled if spans are still open and no partition has moved for three API timeouts. The time is
+        // counted to the start of this poll, so one slow poll alone is no stall.
         match self.open.values().next() {
             Some(span)
                 if poll_started.saturating_duration_since(self.last_progress)
@@ -237,7 +238,8 @@ impl Reader {
         count: usize,
         newest: bool,
     ) -> Result<Vec<Span>> {
-        // For each partition, the timestamps and offsets nearest to the chosen end, nearest first.
+        // `found` has, for each partition, the timestamps and offsets nearest to the chosen end, nearest first. `read`
+        // below has those of one window only.
         let mut found: BTreeMap<i32, Vec<(i64, i64)>> =
             spans.iter().map(|span| (span.partition, Vec::new())).collect();
         let (mut unread, mut window) = (spans.to_vec(), i64::try_from(count).unwrap_or(i64::MAX));
@@ -264,7 +266,9 @@ impl Reader {
             window = window.max(window.saturating_mul(8).min(1 << 20));
         }
 
-        // Merge the partitions by timestamp. Each partition is taken in offset order, so that what is left of it is one span.
+        // Merge the partitions by timestamp. Each partition is taken in offset order, so that what is left of it is
+        // one span. Among equal timestamps, the partition that has given the fewest records comes first. `taken`
+        // counts the records that each partition gives to the page.
         let rank = |partition: i32, index: usize| {
             found[&partition].get(index).map(|(time, _)| {
                 (if newest { *time } else { time.saturating_neg() }, std::cmp::Reverse(index), partition)

@@ -82,8 +82,12 @@ impl Target {
     /// # Errors
     /// An invalid value.
     pub fn take(properties: &mut Properties) -> Result<Self> {
+        // References such as `${file:…}` are replaced by their values first. The settings of the config providers have
+        // then done their job, and are dropped.
         *properties = resolve_providers(properties)?;
         properties.retain(|name, _| !name.starts_with(security::config_providers::SETTING));
+
+        // `client.id` keeps its prefix, because that is the whole name of a Kafka setting.
         let prefixed: Vec<_> =
             properties.extract_if(.., |name, _| name.starts_with("client.") && name != "client.id").collect();
         properties

@@ -345,6 +345,9 @@ impl Session {
         let protocol = self.target.protocol();
         let is_broker_local = is_loopback(&published.broker_host);
         let is_service_local = url.host_str().is_some_and(is_loopback);
+
+        // `has_login` says whether requests will carry a login. With `Need::ForUsers` and SASL, a server passes on the
+        // logins of its own users, even if it has no credential itself.
         let has_login =
             self.target.credential.is_some() || (need == Need::ForUsers && protocol.starts_with("SASL_"));
         let is_protected =
