@@ -388,7 +388,8 @@ pub(crate) async fn records(
             "Illegal state: the consumer has neither a subscription nor an assignment.",
         ));
     }
-    // A new read shows that the client has the previous response. If a rebalance refuses the commit, records are read again.
+    // A new read shows that the client has the previous response. If a rebalance refuses the commit, records are read
+    // again.
     let _ = instance.commit_automatically().await;
 
     // A first read without an explicit timeout waits for the assignment, so that it does not come back empty only
@@ -406,6 +407,7 @@ pub(crate) async fn records(
     // After a read without an explicit timeout, or once there is an assignment, no later read waits for the join.
     instance.is_joining &= timeout.is_some() && instance.consumer.assignment().is_empty();
     if polled.is_empty() {
+        // The wait is limited to `IDLE_MAX`, the time after which an unused instance is closed.
         polled = instance.consumer.poll(timeout.unwrap_or(instance.timeout).min(IDLE_MAX)).await?;
     }
     instance.used = Instant::now();

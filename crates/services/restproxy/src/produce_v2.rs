@@ -86,7 +86,8 @@ async fn produce(
     };
     let request: Request<'_> = parse(&body)?;
 
-    // The first pass over the records only finds out which schemas and partitions they need, and how much memory.
+    // The first pass over the records only finds out which schemas and partitions they need, and how much memory. As a
+    // `u32`, a negative partition is too high for any topic, so `check_topic` refuses it.
     let (mut count, mut has_keys, mut has_values) = (0, false, false);
     let mut highest_partition = partition.map(|index| index as u32);
     record_list::for_each(request.records, |entry| {
@@ -130,6 +131,9 @@ async fn produce(
         let value = entry.value.map(|value| format.encode(value_schema.as_deref(), value)).transpose()?;
         records.push([key, value], partition.or(entry.partition))
     })?;
+
+    // The request is freed before the wait for the acknowledgements. After that wait, only the outcomes need reserved
+    // memory.
     drop(request);
     drop(body);
 

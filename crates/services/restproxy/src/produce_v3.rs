@@ -126,6 +126,7 @@ async fn produce_stream(
             let mut sent = Vec::new();
             for object in objects {
                 let send = async {
+                    // Memory for decoding the object is reserved until its record has been handed to the producer.
                     let _decoded = Reservation::for_json(&object).await?;
                     let request = parse(&object).map_err(|error| Error::new(400, error.message))?;
                     start_send(user, cluster, topic, request).await
@@ -176,6 +177,7 @@ pub(crate) async fn batch(
         return Err(Error::new(400, "A batch needs entries, each with an id of its own."));
     }
 
+    // All records are sent before the first is awaited, so that the producer can batch them.
     let (mut sent, mut successes, mut failures) = (Vec::new(), Vec::new(), Vec::new());
     for entry in entries {
         sent.push(start_send(&user, &cluster, &topic, entry).await);
@@ -199,6 +201,7 @@ async fn start_send(
     topic: &str,
     request: Request,
 ) -> Result<(Delivery, Json)> {
+    // As a `u32`, a negative partition is too high for any topic, so `check_topic` refuses it.
     check_topic(user, topic, request.partition_id.map(|index| index as u32)).await?;
     let (mut record, mut response) =
         (Record::new(topic), json!({"error_code": 200, "cluster_id": cluster, "topic_name": topic}));
