@@ -65,7 +65,7 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
 
     let is_download = DOWNLOADS.contains(&operation);
     // The custom header prevents cross-site request forgery: a page of another origin cannot send it without a
-    // preflight request.
+    // preflight request. A download is started by a link, which cannot have the header.
     if !is_download && (request.method != Method::POST || !request.headers.contains_key("x-ottla-console")) {
         return Err(Error::new(ErrorKind::Denied, "The API is for the console's own pages."));
     }
@@ -98,7 +98,8 @@ async fn respond(console: &Console, operation: &str, request: Request) -> Result
     };
 
     let reservation = Reservation::for_json(text).await.map_err(body_error)?;
-    // An upload reserves the memory for its file later, and must not hold a reservation while it waits for that.
+    // An upload reserves the memory for its file later, and must not hold a reservation while it waits for that. A
+    // request without a user does not keep its reservation either.
     let _decoded = (operation != "records.import" && user.is_some()).then_some(reservation);
     let params = serde_json::from_slice(text);
     let params =

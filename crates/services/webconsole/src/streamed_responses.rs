@@ -30,6 +30,9 @@ const JSON_LINES: [(header::HeaderName, &str); 1] = [(header::CONTENT_TYPE, "app
 pub(crate) async fn scan(session: &Session, params: &Params) -> Result<Response> {
     let mut query = params.query(session).await?;
     let counts_only = params.flag("count");
+
+    // A scan that starts at the end has only new records to show, so it follows the topic. It has no limit then, and
+    // neither has a scan that only counts.
     query.follow = query.start == Start::End;
     query.limit =
         (!query.follow && !counts_only).then_some(params.number("limit")?.unwrap_or(50).min(PAGE_MAX));

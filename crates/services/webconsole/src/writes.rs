@@ -51,7 +51,8 @@ pub(crate) async fn produce(session: &Session, params: &Params) -> Result<Json> 
     for (name, is_key) in [("key", true), ("value", false)] {
         let original = source.as_mut().and_then(|(scan, found)| scan.decoder().decode(&*found, is_key));
 
-        // A text replaces the key or value, a JSON null removes it, and an absent field keeps that of the source.
+        // A text replaces the key or value, a JSON null removes it, and an absent field keeps that of the source. With
+        // `set_edited`, an edited text keeps the type of its original.
         match params.0.get(name).map(Json::as_str) {
             Some(Some(text)) if let Some(original) = &original => {
                 destination.set_edited(&mut record, is_key, text, original)?
