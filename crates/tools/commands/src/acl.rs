@@ -139,6 +139,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             output.rows(rows, COLUMNS)
         }
         Command::Create(acls) => {
+            // `meaningful_rows` leaves out the combinations whose operation does not exist for their resource type.
             let (rows, warnings) = acls.meaningful_rows();
             warnings.iter().chain(&access::create_acls(session, &rows).await?).for_each(warn);
             output.rows(rows, COLUMNS)

@@ -139,6 +139,9 @@ async fn capture(
     output: &Output,
 ) -> Result<()> {
     let mut capture = connectors::Capture::plan(url, name, |variable| std::env::var(variable).ok())?;
+
+    // `has_password` is decided before `keep_settings` and the user's settings are merged in. A password is asked for
+    // only if the user has given none, the worker complains about one, and a terminal can answer.
     let has_password = capture.config.contains_key("database.password")
         || settings.iter().any(|setting| setting.starts_with("database.password="));
     if replace {
@@ -257,7 +260,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             output.done(json!({"name": name, "tables": tables}), &text)
         }
         Command::Validate { file } => {
-            // The second field of what `read` returns is the configuration.
+            // The second field of what `read` returns is the configuration. Only the settings that have an error are
+            // shown.
             let mut settings = connectors::validate(session, &read(&file)?.1).await?;
             settings.retain(|setting| !setting["errors"][0].is_null());
             if settings.is_empty() {
@@ -304,6 +308,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             }
 
             control(&name, "delete", "Deleted").await?;
+
+            // `leftovers` has a sentence for each thing that remains of a deleted capture connector.
             for note in connectors::Capture::leftovers(&connector.config) {
                 warn(note);
             }

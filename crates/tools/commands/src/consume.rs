@@ -274,6 +274,8 @@ async fn scan(command: &Command, session: &Session, mut printer: ScanPrinter<'_>
             }
         }
 
+        // A page, a bounded number of existing records, is collected first, and printed in the order of its timestamps
+        // when its scan ends.
         match records {
             Some(records) if command.is_page() => page.extend(records),
             Some(records) => {

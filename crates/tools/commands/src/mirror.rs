@@ -166,6 +166,10 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         }
         Command::Resume { scope, truncate, accept_loss } => {
             let mirror = scope.mirror(admin);
+
+            // With `--truncate`, topics that have stopped rejoin the mirror, and the records that were written to them
+            // since are quarantined. `plan_rejoin` returns `None` if none has stopped, and `written` leaves out the
+            // markers that the stop itself wrote.
             if truncate && let Some(rejoin) = mirror.plan_rejoin(scope.topics.as_deref()).await? {
                 let diverged = rejoin.written(session).await;
                 if !rejoin.own_topics.is_empty() {

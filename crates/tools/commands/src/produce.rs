@@ -157,6 +157,8 @@ impl Command {
         values.proto = flags.proto.as_deref().map(crate::proto_file::read).transpose()?;
         keys.is_avro_json = flags.avro_json;
         values.is_avro_json = flags.avro_json;
+
+        // Avro's JSON encoding needs a schema, so `--avro-json` makes the registry the default for values.
         if flags.avro_json && values.format == Format::Auto {
             values.format = Format::Registry;
         }
@@ -309,6 +311,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     }
 
     let files = command.file.read()?;
+
+    // Values that may need a schema wait for a registry that is restarting, as long as they would for a broker.
     #[cfg(feature = "services")]
     if matches!(command.encoding.value_format, Format::Auto | Format::Registry) {
         session.wait_for_registry();
@@ -390,9 +394,12 @@ async fn write(
     let command = encoder.command;
     let mut writer = Writer::with_settings(session, &command.producer_settings()).await?;
     let mut pace = command.rate.map(pace);
+
+    // Only input that is read as a whole has a known number of records, and so gets a progress bar.
     let shows_progress = !matches!(first, Chunk::Lines(_));
     let mut next = Some(first);
     while let Some(chunk) = next {
+        // On an error, `or_fail` waits for the records in flight, and adds to the error how many were written.
         let records = writer.or_fail(encoder.records(chunk)).await?;
         encoder.warn_of_new_notes();
 

@@ -200,6 +200,7 @@ impl SqlConnection {
         properties.extend(given.map(|url| (Service::Sql.setting().to_owned(), url)));
         let target = discovery::add_urls(&mut properties, &[Service::Sql], Need::Required)?;
         let Some(mut url) = properties.remove(Service::Sql.setting()) else {
+            // No SQL server was named or found. A local one is started only for the cluster on the default address.
             if target.is_default_address() {
                 return Ok(None);
             }

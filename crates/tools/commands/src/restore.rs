@@ -78,6 +78,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         return output.print(json!({"claimed": is_new}), |_| text.to_owned());
     }
 
+    // `--verify` reads only the store, so its plan is made without a cluster.
     let cluster = (!command.verify).then_some(session);
     let plan = match &command.topic {
         Some(name) => Restore::plan_deleted_topic(session, store, &settings, name, command.from).await?,
@@ -90,6 +91,7 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
     let (report, verdict) = if command.verify {
         (plan.verify(progress).await?, "A restore would be incomplete")
     } else {
+        // A restore of one topic needs no confirmation, because it runs in the cluster that owns the store already.
         if command.topic.is_none() {
             output.confirm("The cluster that wrote the store can no longer use it afterwards. Restore?")?;
         }

@@ -119,6 +119,9 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         Command::Check(schema) => {
             let (kind, text) = schema.read()?;
             schemas::check(session, &schema.subject, &kind, &text, &schema.reference.into()).await?;
+
+            // The registry accepts checks and settings for any subject, even a misspelled one, so an unknown subject
+            // gets a warning.
             warn_if_unknown(session, &schema.subject).await;
             output.done(json!({"compatible": true}), "The schema is compatible.")
         }
@@ -130,6 +133,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
         Command::Delete { subject, version, dry_run } => {
             let what =
                 version.map_or_else(|| subject.clone(), |version| format!("version {version} of {subject}"));
+
+            // The schema is fetched only if it will be shown, because that could need further permissions.
             if dry_run.needs_effect(output) {
                 let found = schemas::get(session, &subject, version).await?;
                 let versions = crate::output::fields(&found, "name type versions");

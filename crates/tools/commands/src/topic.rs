@@ -405,6 +405,8 @@ pub(crate) async fn run(command: Command, session: &Session, output: &Output) ->
             internal.check(session, &name).await?;
             let before =
                 operations::offset_snapshot::layout_of(session.admin().await?, &name).await?.partitions.len();
+
+            // A real run leaves this check to the controller, which a dry run never asks.
             if dry_run.dry_run && i64::from(count) <= before as i64 {
                 return Err(Error::invalid(format!(
                     "The number of partitions can only grow, and {name} has {before}."

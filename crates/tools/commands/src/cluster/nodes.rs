@@ -153,6 +153,9 @@ impl Nodes {
                 let text = configuration(dir, id, port, count, &quorum, settings, security.is_some());
                 create_file(&file, &(text + security.as_deref().unwrap_or_default()), security.is_some())?;
             }
+
+            // Formatting skips a node that is formatted already. `first_voters` gives a controller the arguments that
+            // name the initial quorum, and other nodes none.
             format(run_tool, &file, &cluster_id, quorum.first_voters(id, &cluster_id)?)?;
             nodes.push(Node { id, port: port_of(&file)?, process: None });
         }

@@ -51,6 +51,7 @@ struct Flow {
 /// Starts a worker with its connectors for each flow, and runs them until a signal arrives. `--clusters` limits the
 /// flows to those with these target clusters.
 pub(super) fn run(arguments: &[String], surroundings: Surroundings, console: &mut Console) -> Result<()> {
+    // `-daemon`, a flag of Kafka's start script, is accepted and ignored.
     let arguments: Vec<&str> =
         arguments.iter().map(String::as_str).filter(|word| *word != "-daemon").collect();
     let (file, targets) = match &arguments[..] {
@@ -159,6 +160,8 @@ fn flow(file: &Properties, clusters: &[&str], source: &str, target: &str) -> Res
     };
     let (from, to) = (cluster(source)?, cluster(target)?);
 
+    // The worker runs on the target cluster, and is named after the source. Later settings replace earlier ones: the
+    // defaults come first, then the flow's worker settings, and last those of the target cluster.
     let bytes = "org.apache.kafka.connect.converters.ByteArrayConverter";
     let mut worker = Properties::from(
         [("group.id", format!("{source}-mm2")), ("listeners", "http://127.0.0.1:0".to_owned())]

@@ -117,6 +117,8 @@ async fn act(
         _ => mirror.act(Action::Resume { truncate: false, accept_loss: false }, topics, |_| {}).await?,
     };
 
+    // `after_change` marks an error as found after the action took effect, so that the user does not take it for a
+    // refusal.
     match status.problems() {
         problems if problems.is_empty() || action == "pause" => {
             Ok(describe(&[status.select(topics).map_err(after_change)?], arguments))
