@@ -173,6 +173,8 @@ impl<'a> GroupRun<'a> {
         }
 
         let admin = Admin::connect(ClientOptions::new(&run.server)).await?;
+
+        // With `--keep`, `watch` starts the web console for this cluster. Otherwise it does nothing.
         run.watch = run.setup.common.host.watch(&run.server, None)?;
         let mut topic = NewTopic::new(&run.topic).partitions(run.setup.partitions);
         for (name, value) in run.setup.topic_configs {

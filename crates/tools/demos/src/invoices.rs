@@ -121,6 +121,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
         unreadable += u64::from(run.next_event().await?.is_some());
     }
 
+    // `summarise` prints the figures of the run, and returns whether the topic holds exactly the records that were
+    // sent.
     let complete = run.summarise("Latency from counter to database").await?;
     let right = verify(&store, seed, (counters, per_counter), &mut run)? && complete && unreadable == 0;
     if let Some(kept) = kept {

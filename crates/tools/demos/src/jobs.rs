@@ -110,6 +110,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     let mut nodes = (common.host.start_cluster)(directory.path(), common.nodes, port, NODE_SETTINGS).await?;
     let server = nodes.bootstrap_servers();
     let admin = create_queue(&server).await?;
+
+    // With `--keep`, `watch` starts the web console for this cluster.
     let watch = common.host.watch(&server, None)?;
 
     let (line_sender, lines) = unbounded_channel();
@@ -125,6 +127,7 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     let (mut ledger, bar, start) = (Ledger::new(seed, total), progress::bar(total, "jobs"), Instant::now());
     let (mut killed, mut last_progress) = (0, start);
 
+    // The run ends once all kills are made, every job has an outcome, and the share group reports no lag.
     while killed < kills || ledger.finished() < total || !is_drained(&admin).await {
         let before = ledger.finished();
         for letter in dead_letters.poll(Duration::from_millis(20)).await? {

@@ -91,6 +91,7 @@ fn read_lake(folder: &Path) -> std::result::Result<[Log; 3], String> {
 
 /// Runs the demo, and returns whether the lake has each line once and in order.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    // The sink writes an object only when it has `OBJECT_LINES` lines, so the total is rounded up to whole objects.
     let lines = count(arguments, "lines", 50_000)?.min(u32::MAX / 2).next_multiple_of(OBJECT_LINES);
     let rate = count(arguments, "rate", 10_000)?;
     let (seed, folder) = (arguments.parsed("seed")?.unwrap_or(2000), directory()?);
@@ -101,6 +102,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     let mut cluster =
         ConnectCluster::launch(folder.path(), arguments.has("quiet"), (lines, "lines"), true, console)
             .await?;
+
+    // With `--keep`, `watch` starts the web console for this cluster and its Connect worker.
     let watch = host.watch(&cluster.server, Some(cluster.worker_address()))?;
     let source = json!({
         "connector.class": "FileSource", "file": input.join("*.log*"), "format": "json", "topic": "logs", "task.restart.delay.ms": "500",

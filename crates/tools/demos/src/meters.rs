@@ -87,6 +87,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
         }
     }
 
+    // `summarise` prints the figures of the run, and returns whether the topic holds exactly the records that were
+    // sent.
     let complete = run.summarise("Latency from meter to consumer").await?;
     let expected = population.expected(rounds, limit_watts);
     let right = found.verify(&expected, &mut run);

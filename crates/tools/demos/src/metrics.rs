@@ -72,9 +72,12 @@ fn stored(file: &Path) -> rusqlite::Result<BTreeMap<i64, Rollup>> {
 
 /// Runs the demo, and returns whether enough scrapes arrived, each with the values that were served.
 pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mut Console) -> Result<bool> {
+    // The three kills come after a quarter, a half and three quarters of the scrapes, so at least four are needed.
     let (hosts, wanted) = (count(arguments, "hosts", 500)?, count(arguments, "scrapes", 40)?.max(4));
     let (seed, folder) = (arguments.parsed("seed")?.unwrap_or(2000), directory()?);
     let (file, served) = (folder.path().join("metrics.db"), Arc::new(AtomicU32::new(0)));
+
+    // In WAL mode, the driver's reads and the sink's writes do not block each other.
     rusqlite::Connection::open(&file)
         .and_then(|database| database.pragma_update(None, "journal_mode", "WAL"))
         .map_err(setup_error)?;
@@ -88,6 +91,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     let mut cluster =
         ConnectCluster::launch(folder.path(), arguments.has("quiet"), (wanted, "scrapes"), true, console)
             .await?;
+
+    // With `--keep`, `watch` starts the web console for this cluster and its Connect worker.
     let watch = host.watch(&cluster.server, Some(cluster.worker_address()))?;
     let sink = json!({
         "connector.class": "JdbcSinkConnector", "connection.url": format!("jdbc:sqlite:{}", file.display()), "topics": "metrics", "auto.create": "true",

@@ -100,6 +100,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     let mut nodes = (common.host.start_cluster)(directory.path(), common.nodes, port, SETTINGS).await?;
     let server = nodes.bootstrap_servers();
     let admin = client::Admin::connect(client::ClientOptions::new(&server)).await?;
+
+    // With `--keep`, `watch` starts the web console for this cluster.
     let watch = common.host.watch(&server, None)?;
 
     create_topics(&admin, common.nodes).await?;

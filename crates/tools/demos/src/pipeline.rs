@@ -49,6 +49,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     let mut cluster =
         ConnectCluster::launch(temporary.path(), arguments.has("quiet"), (rows, "rows"), false, console)
             .await?;
+
+    // With `--keep`, `watch` starts the web console for this cluster and its Connect worker.
     let watch = host.watch(&cluster.server, Some(cluster.worker_address()))?;
 
     let (from, to) = (format!("jdbc:sqlite:{}", source.display()), format!("jdbc:sqlite:{}", copy.display()));

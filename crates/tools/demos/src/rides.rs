@@ -77,6 +77,7 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
     };
     let mut run = GroupRun::launch(setup, console).await?;
 
+    // `sent_at` has the time at which each record was sent, and 0 until then.
     let sent_at: Arc<[AtomicU64]> = (0..records).map(|_| AtomicU64::new(0)).collect();
     let mut passengers = Passengers { drivers, sent_at: sent_at.clone(), ..Passengers::default() };
     run.deliver(move |topic, index| {
@@ -96,6 +97,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
         }
     }
 
+    // `summarise` prints the figures of the run, and returns whether the topic holds exactly the records that were
+    // sent.
     let complete = run.summarise("Latency from driver to table").await?;
     passengers.summarise(&mut run);
     print_compaction(&mut run).await?;

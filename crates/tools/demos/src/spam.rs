@@ -102,6 +102,8 @@ pub(super) async fn drive(arguments: &Arguments, host: crate::Host, console: &mu
 
     let directory = super::directory()?;
     let mut processes = Processes::open(&common, directory.path(), console).await?;
+
+    // With `--keep`, `watch` starts the web console for this cluster.
     let watch = common.host.watch(&processes.server, None)?;
 
     let (sent, rate) = (Arc::new(AtomicU64::new(0)), common.rate);

@@ -53,6 +53,7 @@ async fn work(server: &str) -> Result<()> {
             consumer.acknowledge(&record, outcome)?;
         }
 
+        // If a commit fails, the jobs are not reported as accepted, because the leader may deliver them again.
         if consumer.commit().await.values().all(client::error::Result::is_ok) {
             write_to_driver(&accepted);
         }

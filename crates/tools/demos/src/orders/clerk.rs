@@ -88,7 +88,8 @@ async fn work(
             }
             Err(TransactionError::Fatal(error)) => return Err(TransactionError::Fatal(error)),
             Err(_) => {
-                // Beginning a transaction first ends the one that is still open.
+                // Beginning a transaction first ends the one that is still open. The consumer then goes back to the
+                // committed offsets, so that the commands of an aborted transaction are decided again.
                 let _ = producer.begin().await?;
                 seek_to_committed(&mut consumer).await?;
             }

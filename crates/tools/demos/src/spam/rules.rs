@@ -52,6 +52,8 @@ pub(super) fn topology(activities: &str, alerts: &str) -> streams::Result<Topolo
     let activities = builder.stream::<String, Activity>(activities);
     let posts = activities.filter(|_, activity| activity.kind == Kind::Post);
 
+    // An alert is sent when the number of ids equals its limit. A `Seen` grows one id beyond that, so further ids
+    // cause no more alerts.
     let minute = TimeWindows::of_size(Duration::from_millis(FLOOD_WINDOW)).grace(GRACE);
     posts
         .group_by_key()
