@@ -151,6 +151,8 @@ fn resources(arguments: &Arguments) -> Result<BTreeSet<Resource>> {
     let named = RESOURCE_FLAGS.into_iter().flat_map(|(flag, kind)| {
         arguments.each(flag).map(move |name| (kind, name.trim().to_owned(), pattern))
     });
+
+    // `--idempotent` needs the cluster as a resource, because IdempotentWrite is an operation on the cluster.
     let cluster = (arguments.has("cluster") || arguments.has("idempotent"))
         .then(|| (ResourceType::Cluster, CLUSTER.to_owned(), PatternType::Literal));
     let mut resources: BTreeSet<_> = named.chain(cluster).collect();
@@ -246,6 +248,7 @@ async fn add(
     }
     let Some(first) = new.first() else { return Ok(()) };
 
+    // The broker compares hosts as text, so a single address matches only in the form in which Java prints it.
     let never_matches = |acl: &&Acl| {
         acl.host != WILDCARD
             && !acl.host.contains('/')

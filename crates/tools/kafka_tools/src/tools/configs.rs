@@ -272,6 +272,8 @@ async fn alter(
     }
 
     let altered = admin.alter_config(entity.kind, name, changes).await;
+
+    // `with_config` adds a suggestion if the error is about an unknown config name.
     let failure =
         |error| with_config(format!("java.util.concurrent.ExecutionException: {}", java_exception(&error)));
     altered.map_err(|error| Failure::Error(failure(error)).within(error_prefix))?;

@@ -189,6 +189,7 @@ fn start_offset(arguments: &Arguments) -> Result<StartOffset> {
 
 /// Connects, and prints records until the limit, the timeout or a signal ends it.
 async fn read(mut options: Secured<ConsumerOptions>, mut work: Work, console: &mut Console) -> Result<()> {
+    // `reach` fails within seconds if all bootstrap servers refuse connections, where the client would keep retrying.
     let connected = work.printer.connect(options.client.api_timeout, console, async |console| {
         reach(&mut options.client, console).await?;
         Ok(options.build().await?)

@@ -107,6 +107,8 @@ pub(super) fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
 
     let mut options = options(arguments, console)?;
     block_on(async {
+        // `reach` fails within seconds if all bootstrap servers refuse connections, where the client would keep
+        // retrying.
         reach(&mut options.client, console).await?;
         let producer = options.build().await?;
         let sent = send_lines(&producer, &mut reader, &encoder, arguments.has("sync"), console).await;

@@ -61,10 +61,15 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let mut options =
         Secured::from(ShareConsumerOptions::new("", group.as_deref().unwrap_or(NAME)).client_id(NAME));
     apply(&configs, console, |name, value| options.set(name, value))?;
+
+    // The mode is set after the user's configs and so overrides them, because a record may be acknowledged only after
+    // it was printed.
     options.acknowledgement_mode = AcknowledgementMode::Explicit;
     let mut printer = Printer::new(LOGGER, arguments, console)?;
 
     let done = block_on(async {
+        // `reach` fails within seconds if all bootstrap servers refuse connections, where the client would keep
+        // retrying.
         let connected = printer.connect(options.client.api_timeout, console, async |console| {
             reach(&mut options.client, console).await?;
             Ok(options.build().await?)

@@ -182,6 +182,7 @@ async fn read(
     let mut waited_since = Instant::now();
 
     while total.records < work.records {
+        // A poll waits no longer than the reporting interval, so that lines are printed while no records arrive.
         let wait = work.interval.unwrap_or(work.timeout).min(work.timeout);
         let records = consumer.poll(wait).await?;
         if records.is_empty() && waited_since.elapsed() >= work.timeout {

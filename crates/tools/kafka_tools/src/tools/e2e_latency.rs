@@ -87,6 +87,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
 
     let topic = arguments.get("topic").unwrap_or_default();
     block_on(async {
+        // `reach` fills in the default servers if none are given, and fails early if all refuse connections. The
+        // consumer gets the same servers.
         reach(&mut producer.client, console).await?;
         consumer.client.bootstrap_servers.clone_from(&producer.client.bootstrap_servers);
         let (producer, mut consumer) = (producer.build().await?, consumer.build().await?);

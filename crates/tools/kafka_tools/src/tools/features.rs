@@ -159,6 +159,8 @@ fn update(command: &str, arguments: &Arguments, console: &mut Console) -> Result
             // A release may define features that this server does not support.
             levels.retain(|name, _| name == METADATA_VERSION || features.supported.contains_key(name));
         }
+
+        // `remove_exceeded` leaves out the features that are at a higher level already.
         if command == "upgrade" {
             remove_exceeded(&mut levels, &features, console);
             if levels.is_empty() {

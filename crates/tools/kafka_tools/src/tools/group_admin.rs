@@ -165,6 +165,7 @@ pub(super) async fn delete<'a>(
     mut failures: HashMap<String, String>,
     console: &mut Console,
 ) -> Vec<&'a str> {
+    // The order is that of a Java `HashMap`, in which Kafka's tools print the groups.
     let groups = names_in_hash_order(groups.iter().map(String::as_str));
     let candidates: Vec<&str> =
         groups.iter().copied().filter(|group| !failures.contains_key(*group)).collect();

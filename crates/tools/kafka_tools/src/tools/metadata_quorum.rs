@@ -240,6 +240,8 @@ impl Controller {
         let Some(names) = get("controller.listener.names") else {
             return failed(invalid_file("controller.listener.names was not found."));
         };
+
+        // The advertised listeners come first, so that they win over a listener of the same name.
         let listeners = get("advertised.listeners").into_iter().chain(get("listeners"));
         let listeners: Vec<&str> = listeners.flat_map(|all| all.split(',')).map(str::trim).collect();
         let endpoint = |name: &str| {

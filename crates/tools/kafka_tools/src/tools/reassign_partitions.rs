@@ -328,6 +328,8 @@ async fn cancel(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mut
     let timeout = arguments.parsed("timeout")?;
 
     let ongoing = admin.list_reassignments().await?;
+
+    // A target of `None` cancels the partition's reassignment.
     let active = ongoing.into_keys().filter(|partition| plan.partitions.contains_key(partition));
     let targets: BTreeMap<_, _> = active.map(|partition| (partition, None)).collect();
     if targets.is_empty() {
@@ -347,6 +349,9 @@ async fn cancel(admin: &Admin, plan: &Plan, arguments: &Arguments, console: &mut
     if arguments.has("preserve-throttles") {
         return Ok(());
     }
+
+    // Through a controller, only the topics' throttled replicas are cleared. Without those, the brokers' rates have no
+    // effect.
     if arguments.has("bootstrap-controller") {
         console.error(format_args!("Broker-level throttle rates are unchanged; --verify clears them."));
         return throttles::clear_topics(admin, plan, console).await;

@@ -67,6 +67,8 @@ fn parse(text: &str) -> std::result::Result<Vec<Wanted>, LineError> {
         // Without a header row, the data begin after the titles, which are one cell wide.
         None => (None, rows.iter().position(|row| row.cells.len() > 1).unwrap_or(rows.len())),
     };
+
+    // A row of more than two cells above the header may be data and not a title, so it is refused rather than skipped.
     if let Some(row) = rows[..named.unwrap_or(0)].iter().find(|row| row.cells.len() > 2) {
         return Err((row.line, "it precedes the header row".to_owned()));
     }

@@ -67,6 +67,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     options.acknowledgement_mode = Default::default();
 
     block_on(async {
+        // `reach` fails within seconds if all bootstrap servers refuse connections, where the client would keep
+        // retrying.
         reach(&mut options.client, console).await?;
         if settings.header {
             console.line(format_args!("start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, data.consumed.in.nMsg, fetch.time.ms"));

@@ -239,6 +239,7 @@ impl Reset<'_> {
         arguments: &Arguments,
         console: &mut Console,
     ) -> Result<()> {
+        // A topic that the user has named as input or intermediate is never deleted, even if its name looks internal.
         let named = [list(arguments, "input-topics"), list(arguments, "intermediate-topics")].concat();
         let prefix = format!("{}-", self.group);
         let internal = topics.iter().map(String::as_str);

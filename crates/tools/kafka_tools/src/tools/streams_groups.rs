@@ -222,6 +222,7 @@ async fn delete(
     arguments: &Arguments,
     console: &mut Console,
 ) -> Result<()> {
+    // `undeletable` checks the type of each group, because DeleteGroups itself would delete a group of any type.
     let failures = group_admin::undeletable(admin, KIND, groups).await?;
 
     // The internal topics are looked up first, because the topology is gone once the group is deleted.

@@ -84,6 +84,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     let (topic, verbose) = (arguments.get("topic").unwrap_or_default(), arguments.has("verbose"));
 
     block_on(async {
+        // `reach` fails within seconds if all bootstrap servers refuse connections, where the client would keep
+        // retrying.
         reach(&mut options.client, console).await?;
         let mut consumer = options.build().await?;
         print_event(event("startup_complete", json!({})), console);

@@ -119,6 +119,8 @@ async fn produce(producer: Producer, mut work: Work, console: &mut Console) -> R
         let mut record = Record::new(work.topic.clone()).value(value.clone());
         record.key = key.clone().map(Into::into);
         record.timestamp = work.create_time;
+
+        // As in Kafka's tool, each record adds the whole time since the start, and not that since the previous record.
         if let Some(time) = &mut work.create_time {
             *time += i64::try_from(start.elapsed().as_millis()).unwrap_or(0);
         }
@@ -149,6 +151,7 @@ async fn produce(producer: Producer, mut work: Work, console: &mut Console) -> R
         }
     }
 
+    // Closing delivers the records in flight. The channel ends once their callbacks and this last sender are dropped.
     let closed = producer.close().await;
     drop(report);
     while let Some(sent) = reports.recv().await {

@@ -94,6 +94,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
         configs.extend(arguments.get(flag).map(|value| (name.to_owned(), value.to_owned())));
     }
     let pattern = ack_pattern(arguments)?;
+
+    // A pattern needs explicit acknowledgements. One of only renewals would never finish a record.
     if !pattern.is_empty() {
         if matches!(commit, Commit::Auto) || pattern.iter().all(|entry| *entry == AcknowledgeType::Renew) {
             return failed(
@@ -106,6 +108,8 @@ fn run(arguments: &Arguments, console: &mut Console) -> Result<()> {
     apply(&configs, console, |name, value| options.set(name, value))?;
 
     block_on(async {
+        // `reach` fails within seconds if all bootstrap servers refuse connections, where the client would keep
+        // retrying.
         reach(&mut options.client, console).await?;
         let mut consumer = options.build().await?;
         print_event(event("startup_complete", json!({})), console);
@@ -183,6 +187,8 @@ impl Reading<'_> {
             self.report_results(console);
             self.report_records(&records, console);
 
+            // A record's offset chooses its entry of the pattern. A renewed record is polled again, and then takes the
+            // next entry.
             for record in records.iter().filter(|_| !self.pattern.is_empty()) {
                 let key = (record.partition.0, record.offset.0);
                 let renewals = self.renewals.remove(&key).unwrap_or(0);

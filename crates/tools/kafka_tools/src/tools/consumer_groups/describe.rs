@@ -22,6 +22,8 @@ pub(super) async fn run(
     arguments: &Arguments,
     console: &mut Console,
 ) -> Result<()> {
+    // The groups are checked in the order of a Java `HashMap`, which decides whose error is reported. They are printed
+    // by name.
     let names = names_in_hash_order(groups.iter().map(String::as_str));
     let mut described = admin.describe_consumer_groups(&names).await;
     let mut groups = BTreeMap::new();

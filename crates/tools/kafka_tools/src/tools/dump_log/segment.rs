@@ -111,6 +111,8 @@ pub(super) fn dump(
     }
 
     bar.finish_and_clear();
+
+    // If `max_bytes` has cut the file, the bytes that are left may be part of an intact batch, and are not reported.
     if segment.position < length && !is_cut {
         let invalid = length - segment.position;
         console.line(format_args!("Found {invalid} invalid bytes at the end of {}", file_name(path)));

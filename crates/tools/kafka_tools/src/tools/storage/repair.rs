@@ -77,6 +77,8 @@ fn repair_directory(
 ) -> Result<usize> {
     let as_failure = |error: storage::Error| Failure::Error(error.to_string());
     let shown = dir.display();
+
+    // Without `--execute` nothing may be written, so the lock is then taken only if its file exists.
     let _lock = lock_directory(dir, execute)?;
 
     let has_journal = journal::exists(&OsDisk, dir).map_err(as_failure)?;
