@@ -14,7 +14,8 @@ pub fn format(ms: i64, pattern: &str) -> String {
     let date = EPOCH.saturating_add(SignedDuration::from_millis(ms.rem_euclid(CYCLE_MS)));
     let year = i64::from(date.year()) + 400 * ms.div_euclid(CYCLE_MS);
 
-    // A time whose year is outside this range is printed as its number of milliseconds.
+    // A time whose year is outside this range, which is that of `formats::data::calendar`, is printed as its number of
+    // milliseconds.
     if !(-262_143..=262_142).contains(&year) {
         return ms.to_string();
     }
