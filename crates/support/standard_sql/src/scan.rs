@@ -16,6 +16,7 @@ use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_plan::stream::{RecordBatchReceiverStream, RecordBatchStreamAdapter};
 use datafusion::physical_plan::{DisplayFormatType, ExecutionPlan, Partitioning};
 use formats::data::types::Field;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 
 use crate::batch::{Batch, BatchBuilder};
@@ -79,7 +80,6 @@ impl fmt::Debug for Provider {
     }
 }
 
-#[async_trait::async_trait]
 impl TableProvider for Provider {
     fn schema(&self) -> SchemaRef {
         self.0.view_columns().map_or_else(|| arrow_schema(self.0.columns()), TypedColumn::schema)
@@ -93,7 +93,29 @@ impl TableProvider for Provider {
         Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
     }
 
-    async fn scan(
+    // This is the signature that `#[async_trait]` would generate. With the macro, the compiler needs ten seconds to prove that a
+    // future which holds the filters is `Send`.
+    fn scan<'this, 'state, 'projection, 'filters, 'future>(
+        &'this self,
+        state: &'state dyn Session,
+        projection: Option<&'projection [usize]>,
+        filters: &'filters [Expr],
+        limit: Option<usize>,
+    ) -> BoxFuture<'future, Result<Arc<dyn ExecutionPlan>>>
+    where
+        'this: 'future,
+        'state: 'future,
+        'projection: 'future,
+        'filters: 'future,
+        Self: 'future,
+    {
+        Box::pin(std::future::ready(self.plan_scan(state, projection, filters, limit)))
+    }
+}
+
+impl Provider {
+    /// Starts a scan of the columns in `projection`. The filters only narrow what is read, and DataFusion still applies them.
+    fn plan_scan(
         &self,
         state: &dyn Session,
         projection: Option<&[usize]>,
