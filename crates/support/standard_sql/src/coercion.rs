@@ -12,7 +12,8 @@ use datafusion::logical_expr::binary::binary_numeric_coercion;
 use datafusion::logical_expr::expr::{InSubquery, SetComparison, WindowFunctionParams};
 use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
 use datafusion::logical_expr::{
-    Case, Distinct, Expr, ExprSchemable, LogicalPlan, Projection, Union, WindowFrameBound, case, cast, lit,
+    Case, Distinct, Expr, ExprSchemable, LogicalPlan, Projection, ScalarUDF, Union, WindowFrameBound, case,
+    cast, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
@@ -29,6 +30,18 @@ use crate::types::{TIMESTAMP, UTC};
 /// The function that marks a value in VALUES or in the recursive term of WITH. DataFusion casts such a value to the
 /// type of the other rows, which must not round it.
 pub(crate) const UNROUNDED: &str = "unrounded";
+
+/// The function that hides the type of a number in the recursive term of WITH, until [`CommonTypes`] removes the call.
+///
+/// DataFusion's planner refuses a recursive term whose type is wider than that of the first term, as the type of `x + 1` is for any
+/// decimal `x`. It casts a value without a type, and that cast fails only for a number that really does not fit.
+pub(crate) const UNTYPED: &str = "untyped_number";
+
+/// Returns the function [`UNTYPED`].
+pub(crate) fn untyped() -> ScalarUDF {
+    let hidden = |kinds: &[DataType]| if kinds[0].is_numeric() { DataType::Null } else { kinds[0].clone() };
+    crate::functions::columnar(UNTYPED, 1, hidden, |mut call| Ok(call.args.swap_remove(0)))
+}
 
 #[derive(Debug)]
 pub(crate) struct CommonTypes;
@@ -257,6 +270,9 @@ fn rewrite(mut expression: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
     check_ordered(ordered_operands(&expression), schema)?;
 
     match &mut expression {
+        Expr::ScalarFunction(call) if call.name() == UNTYPED => {
+            return Ok(Transformed::yes(call.args.swap_remove(0)));
+        }
         // Arrow would take a plain number in the bound of such a frame for months.
         Expr::WindowFunction(call) if lacks_unit(&call.params, schema) => {
             return Err(Error::new("0A000", "RANGE over dates or times needs an INTERVAL").into());

@@ -100,7 +100,7 @@ impl From<DataFusionError> for Error {
             return Self::unsupported(construct);
         }
 
-        // In order, the codes mean: undefined column, ambiguous column, syntax error, syntax error or access rule
+        // In order, the codes mean: undefined column, ambiguous column, syntax error, type mismatch, syntax error or access rule
         // violation, feature not supported, insufficient resources, data exception, and internal error.
         let code = match root {
             DataFusionError::External(inner) if let Some(original) = inner.downcast_ref::<Self>() => {
@@ -114,6 +114,7 @@ impl From<DataFusionError> for Error {
             }
             DataFusionError::SchemaError(..) => "42702",
             DataFusionError::SQL(..) => "42601",
+            DataFusionError::Plan(message) if message.contains("in the non-recursive term but") => "42804",
             DataFusionError::Plan(_) => "42000",
             DataFusionError::NotImplemented(_) => "0A000",
             DataFusionError::ResourcesExhausted(_) => Self::INSUFFICIENT_RESOURCES,

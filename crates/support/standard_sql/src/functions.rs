@@ -321,6 +321,7 @@ pub(crate) fn all(bytes_max: usize) -> Vec<ScalarUDF> {
         crate::times::as_instant(),
         crate::text_forms::uuid(),
         crate::corrections::identity(crate::coercion::UNROUNDED),
+        crate::coercion::untyped(),
         crate::corrections::identity(crate::syntax::NAMED_CAST),
         crate::arithmetic::to_numeric(),
         columnar(PERCENTILE, 2, |_| DataType::Float64, percentiles),

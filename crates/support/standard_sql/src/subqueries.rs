@@ -222,7 +222,9 @@ impl Rewriter {
             let parts = if host.is_filter { split_conjunction_owned(expression) } else { vec![expression] };
             let parts =
                 parts.into_iter().map(|part| self.expression(part, &mut host)).collect::<Result<Vec<_>>>()?;
-            Ok(Transformed::yes(name.restore(conjunction(parts).expect("there is a part"))))
+
+            // A projection that is told of a change derives its schema at once, from an input that lacks the joined columns yet.
+            Ok(Transformed::no(name.restore(conjunction(parts).expect("there is a part"))))
         })?;
 
         // The joined inputs have more columns, which the operator must not pass on.

@@ -371,7 +371,8 @@ fn replace(plan: LogicalPlan, pairs: &[(&Column, &Column)], is_nested: bool) -> 
 
     plan.map_expressions(|expression| {
         let name = names.save(&expression);
-        Ok(expression.transform_up(part)?.update_data(|new| name.restore(new)))
+        // A projection that is told of a change derives its schema at once, from an input that lacks the domain's columns yet.
+        Ok(Transformed::no(name.restore(expression.transform_up(part)?.data)))
     })
     .data()
 }

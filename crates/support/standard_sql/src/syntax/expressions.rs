@@ -457,17 +457,32 @@ fn rewrite_call(call: &mut Function) -> Result<Option<Expr>> {
     Ok(result_type.map(|kind| cast(Expr::Function(call.clone()), kind)))
 }
 
-/// Marks the values of the recursive term of WITH, so that a cast which would round them is refused.
-fn mark_recursive_term(term: &mut SetExpr) {
+/// Marks the values of the recursive term of WITH, so that they are cast to the types of the first term unless that would round them.
+/// A term that does not read its own query (`is_recursive`) is one side of an ordinary UNION, which needs to see its types.
+fn mark_recursive_term(term: &mut SetExpr, is_recursive: bool) {
     match term {
-        SetExpr::Query(inner) => mark_recursive_term(&mut inner.body),
-        SetExpr::Select(select) => select
-            .projection
-            .iter_mut()
-            .filter_map(item_expression)
-            .for_each(|value| convert(value, crate::coercion::UNROUNDED)),
+        SetExpr::Query(inner) => mark_recursive_term(&mut inner.body, is_recursive),
+        SetExpr::Select(select) => {
+            for value in select.projection.iter_mut().filter_map(item_expression) {
+                convert(value, crate::coercion::UNROUNDED);
+                if is_recursive {
+                    convert(value, crate::coercion::UNTYPED);
+                }
+            }
+        }
         _ => {}
     }
+}
+
+/// Whether a term reads a table, or a query of WITH, by this unqualified name.
+fn reads_table(term: &SetExpr, name: &str) -> bool {
+    let found = datafusion::sql::sqlparser::ast::visit_relations(term, |relation| match &relation.0[..] {
+        [only] if only.as_ident().is_some_and(|ident| ident.value.eq_ignore_ascii_case(name)) => {
+            std::ops::ControlFlow::Break(())
+        }
+        _ => std::ops::ControlFlow::Continue(()),
+    });
+    found.is_break()
 }
 
 /// Drivers write `OPERATOR(pg_catalog.=)` for `=`, so that no operator of another schema is chosen.
@@ -719,7 +734,8 @@ impl VisitorMut for Rewriter<'_> {
         for named in query.with.iter_mut().filter(|with| with.recursive).flat_map(|with| &mut with.cte_tables)
         {
             if let SetExpr::SetOperation { right, .. } = &mut *named.query.body {
-                mark_recursive_term(right);
+                let is_recursive = reads_table(right, &named.alias.name.value);
+                mark_recursive_term(right, is_recursive);
             }
         }
 
