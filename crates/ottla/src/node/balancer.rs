@@ -72,8 +72,8 @@ impl BalancerThread {
 
 /// Runs a round of the balancer in each interval. `configured` is notified when the broker's configs change.
 async fn run(broker: &Broker, target: &Target, configured: &Notify) {
-    // `kept` is the balancer of the earlier rounds, and `problems` has those that were last reported to the health
-    // model.
+    // `kept` is the balancer of the earlier rounds, and `problems` has the problems that were last reported to the
+    // health model.
     let mut kept = None::<Balancer>;
     let mut problems = Vec::new();
     loop {

@@ -21,7 +21,8 @@ pub struct LogBatch {
     pub base: Offset,
     /// The offset after the batch's last record.
     pub end: Offset,
-    /// The epoch of the leader that wrote the batch.
+    /// In the log, the epoch of the leader that wrote the batch. In a snapshot, the epoch of the last record that the
+    /// snapshot covers.
     pub epoch: LeaderEpoch,
     /// The maximum timestamp of the records.
     pub timestamp: WallTime,

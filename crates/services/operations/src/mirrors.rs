@@ -23,7 +23,8 @@ pub use report::{Description, Lag, Loss, PartitionRow, Summary, TopicRow};
 pub use reverse::{Divergence, Reversal};
 pub use status::{Status, list};
 
-/// The most partitions that the topics of one request may have, because the controller writes one batch for a request.
+/// Once the topics of a request have this many partitions, the next topic starts a new request, because the controller
+/// writes one batch for a request. A topic is never split.
 const PARTITIONS_PER_REQUEST: i32 = 2000;
 /// How long a completed action waits for the source's next response, which its report should include.
 const SOURCE_WAIT: Duration = Duration::from_secs(2);

@@ -198,6 +198,8 @@ pub async fn claim_on(
         let Some(own) = own.and_then(|topic| topic.partitions.get(partition.index.0 as usize)) else {
             continue;
         };
+        // The extent begins at offset 0, and leaves out trailing gaps with a higher epoch than this cluster's, so only
+        // real records cause the refusal.
         let extent = SegmentReader { store, settings }
             .extent(partition, segments, Offset::ZERO, Some(own.leader_epoch.0))
             .await?;

@@ -568,8 +568,9 @@ impl Aggregation {
         };
         let (calls, arguments_guard) = (self.totals.clone(), guard.clone());
         let arguments = move |row: &Row| {
-            // `run_exactly` applies the row's budget. Its outer error is an overflow, which stops the query, because
-            // skipping the record would give a partial total. Its inner error is any other excess.
+            // `run_exactly` applies the row's budget. Its outer error is an overflow of integer arithmetic, which stops
+            // the query, because skipping the record would give a partial total. Its inner error is an exceeded budget.
+            // `collect` moves the evaluation errors that this thread has noted to the query's processing errors.
             let arguments = arguments_guard.run_exactly(|| calls.arguments(row, copies));
             arguments_guard.problems.collect();
             Ok(arguments??)

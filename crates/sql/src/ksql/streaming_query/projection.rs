@@ -195,7 +195,8 @@ pub(super) fn column_name(scope: &Scope, place: usize) -> String {
 }
 
 /// Expands `*`, or `source.*`, into the name and the value of each column. `new_keys` are the keys of PARTITION BY.
-/// Window bounds are included for a join, and for a query whose results go to a client (`is_client`).
+/// Without PARTITION BY, window bounds are included for a join, and for a query whose results go to a client
+/// (`is_client`). With it, a join includes all pseudocolumns of its sources, and any other query includes none.
 fn star(
     scope: &Scope,
     new_keys: Option<&[KeyColumn]>,
