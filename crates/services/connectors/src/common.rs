@@ -4,6 +4,7 @@ pub(crate) mod arrays;
 pub(crate) mod avro_file;
 pub(crate) mod avro_reader;
 pub(crate) mod aws;
+pub(crate) mod boxed_future;
 pub(crate) mod cdc;
 pub(crate) mod client_options;
 pub(crate) mod column_types;

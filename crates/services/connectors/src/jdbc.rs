@@ -25,6 +25,7 @@ use std::time::Duration;
 use connect::config::{Config, ConfigKey, Importance, Type, Validator, Width};
 use connect::{Error, Result};
 
+use crate::common::boxed_future::BoxFuture;
 use crate::common::jdbc_url::{Address, Login};
 use crate::common::sql_datetime::Zone;
 use database::Database;
@@ -143,11 +144,16 @@ impl ConnectionSettings {
     }
 
     /// Makes one attempt to connect.
-    async fn connect_once(&self) -> Result<Box<dyn Database>> {
-        Ok(match self.address.kind.as_str() {
-            "postgresql" => Box::new(postgres::connect(&self.address, &self.login, self.zone).await?),
-            "sqlite" => Box::new(sqlite::connect(&self.address, self.zone)?),
-            _ => Box::new(mysql::connect(&self.address, &self.login, self.zone).await?),
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn connect_once(&self) -> BoxFuture<'_, Result<Box<dyn Database>>> {
+        Box::pin(async move {
+            let database: Box<dyn Database> = match self.address.kind.as_str() {
+                "postgresql" => Box::new(postgres::connect(&self.address, &self.login, self.zone).await?),
+                "sqlite" => Box::new(sqlite::connect(&self.address, self.zone)?),
+                _ => Box::new(mysql::connect(&self.address, &self.login, self.zone).await?),
+            };
+            Ok(database)
         })
     }
 

@@ -28,6 +28,7 @@ use client::ErrorCode;
 use connect::config::{Config, ConfigKey, Importance, Type, Validator};
 use connect::{Error, Result};
 
+use crate::common::boxed_future::BoxFuture;
 use crate::common::client_options::apply;
 
 pub(crate) use checkpoint::PLUGIN as CHECKPOINT;
@@ -63,38 +64,52 @@ fn interval(config: &Config, name: &str) -> Option<Duration> {
     u64::try_from(config.int(name)).ok().map(|seconds| Duration::from_secs(seconds.max(1)))
 }
 
-async fn admin(config: &Config, cluster: &str) -> Result<client::Admin> {
-    let mut options = client::Secured::from(client::ClientOptions::new(""));
-    apply(config, &[cluster], |name, value| options.set(name, value))?;
-    Ok(options.admin().await?)
+/// Boxed to compile faster: see [`BoxFuture`].
+fn admin<'a>(config: &'a Config, cluster: &'a str) -> BoxFuture<'a, Result<client::Admin>> {
+    Box::pin(async move {
+        let mut options = client::Secured::from(client::ClientOptions::new(""));
+        apply(config, &[cluster], |name, value| options.set(name, value))?;
+        Ok(options.admin().await?)
+    })
 }
 
 /// Creates a compacted topic with one partition, unless it exists. `cluster` is the prefix of the cluster's settings,
 /// and `setting` names the setting with the replication factor.
-async fn create_compacted(config: &Config, cluster: &str, name: &str, setting: &str) -> Result<()> {
-    let target = admin(config, cluster).await?;
-    let mut replicas = config.int(setting) as i16;
-    if !config.originals().contains_key(setting) {
-        replicas =
-            replicas.min(target.describe_cluster().await?.brokers.len().try_into().unwrap_or(i16::MAX));
-    }
+///
+/// Boxed to compile faster: see [`BoxFuture`].
+fn create_compacted<'a>(
+    config: &'a Config,
+    cluster: &'a str,
+    name: &'a str,
+    setting: &'a str,
+) -> BoxFuture<'a, Result<()>> {
+    Box::pin(async move {
+        let target = admin(config, cluster).await?;
+        let mut replicas = config.int(setting) as i16;
+        if !config.originals().contains_key(setting) {
+            replicas =
+                replicas.min(target.describe_cluster().await?.brokers.len().try_into().unwrap_or(i16::MAX));
+        }
 
-    let topic = client::admin::NewTopic::new(name)
-        .partitions(1)
-        .replication_factor(replicas)
-        .config("cleanup.policy", "compact")
-        .config("segment.bytes", "16777216");
-    let created = target.create_topics(&[topic], false).await?.pop();
-    if let Some(Err(error)) = created
-        && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
-        && !target.list_topics(true).await?.iter().any(|topic| &**topic == name)
-    {
-        let message = format!("cannot create the topic {name}: {error}");
-        let is_denied =
-            matches!(error.code(), Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::POLICY_VIOLATION));
-        return Err(if is_denied { Error::fatal(message) } else { Error::retriable(message) });
-    }
-    Ok(())
+        let topic = client::admin::NewTopic::new(name)
+            .partitions(1)
+            .replication_factor(replicas)
+            .config("cleanup.policy", "compact")
+            .config("segment.bytes", "16777216");
+        let created = target.create_topics(&[topic], false).await?.pop();
+        if let Some(Err(error)) = created
+            && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
+            && !target.list_topics(true).await?.iter().any(|topic| &**topic == name)
+        {
+            let message = format!("cannot create the topic {name}: {error}");
+            let is_denied = matches!(
+                error.code(),
+                Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::POLICY_VIOLATION)
+            );
+            return Err(if is_denied { Error::fatal(message) } else { Error::retriable(message) });
+        }
+        Ok(())
+    })
 }
 
 /// Encodes a length-prefixed string, as in Kafka's protocol.

@@ -22,6 +22,7 @@ use connect::{
     SourceTaskContext, Tasks, Warnings, async_trait,
 };
 
+use crate::common::boxed_future::BoxFuture;
 use crate::common::config_keys::{joined, key};
 use crate::common::object_formats;
 use crate::common::object_sink::Backend;
@@ -175,62 +176,72 @@ impl Running {
     }
 
     /// Refills the queue with the objects that are not finished, or waits briefly if no listing is due.
-    async fn list(&mut self) -> Result<()> {
-        if let Some(left) = self.listed_at.and_then(|time| self.interval.checked_sub(time.elapsed())) {
-            tokio::time::sleep(left.min(Duration::from_secs(1))).await;
-            return Ok(());
-        }
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn list(&mut self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if let Some(left) = self.listed_at.and_then(|time| self.interval.checked_sub(time.elapsed())) {
+                tokio::time::sleep(left.min(Duration::from_secs(1))).await;
+                return Ok(());
+            }
 
-        let mut objects =
-            self.routes.route(self.store.list(self.routes.directory()).await?, self.listed_at.is_none());
-        objects.retain(|object| {
-            self.stored_offset(object, None).is_none_or(|offset| offset.get("finished") != Some(&true.into()))
-        });
+            let mut objects =
+                self.routes.route(self.store.list(self.routes.directory()).await?, self.listed_at.is_none());
+            objects.retain(|object| {
+                self.stored_offset(object, None)
+                    .is_none_or(|offset| offset.get("finished") != Some(&true.into()))
+            });
 
-        (self.queue, self.listed_at) = (objects.into(), Some(Instant::now()));
-        Ok(())
+            (self.queue, self.listed_at) = (objects.into(), Some(Instant::now()));
+            Ok(())
+        })
     }
 
     /// Downloads an object and makes it the open one. After a retriable error, the object stays first in the queue.
-    async fn open(&mut self, object: Routed) -> Result<()> {
-        match Reader::open(&self.store, &object, self.format, &self.separator).await {
-            Err(error) if error.is_retriable() => {
-                self.queue.push_front(object);
-                return Err(error);
-            }
-
-            // `skip` returns the error unless `behavior.on.error` lets the task pass over the object. There is no
-            // digest yet, and no record was read.
-            Err(error) => self.skip(&object, None, 0, error)?,
-            Ok(None) => {
-                tracing::warn!(
-                    "{} was deleted or changed after it was listed; the next listing decides",
-                    object.name
-                );
-                // The later objects of the same partition must not overtake this object. Only the objects of a backup
-                // have a partition.
-                if object.partition.is_some() {
-                    self.queue
-                        .retain(|later| (&later.topic, later.partition) != (&object.topic, object.partition));
-                }
-            }
-            Ok(Some(reader)) => {
-                // An interleaved object has records that belong after the first record of the next object. That fails
-                // the task, unless `behavior.on.error` permits importing them out of order.
-                if reader.is_interleaved {
-                    self.accept_disorder(&object)?;
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn open(&mut self, object: Routed) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            match Reader::open(&self.store, &object, self.format, &self.separator).await {
+                Err(error) if error.is_retriable() => {
+                    self.queue.push_front(object);
+                    return Err(error);
                 }
 
-                // `sent` is the number of this object's records that were imported earlier. They are read again, but
-                // not sent.
-                let sent = self
-                    .stored_offset(&object, Some(&reader.digest))
-                    .and_then(|offset| offset.get("offset")?.as_u64())
-                    .unwrap_or(0);
-                self.open = Some(OpenObject { object, reader, read: 0, sent });
+                // `skip` returns the error unless `behavior.on.error` lets the task pass over the object. There is no
+                // digest yet, and no record was read.
+                Err(error) => self.skip(&object, None, 0, error)?,
+                Ok(None) => {
+                    tracing::warn!(
+                        "{} was deleted or changed after it was listed; the next listing decides",
+                        object.name
+                    );
+                    // The later objects of the same partition must not overtake this object. Only the objects of a
+                    // backup have a partition.
+                    if object.partition.is_some() {
+                        self.queue.retain(|later| {
+                            (&later.topic, later.partition) != (&object.topic, object.partition)
+                        });
+                    }
+                }
+                Ok(Some(reader)) => {
+                    // An interleaved object has records that belong after the first record of the next object. That
+                    // fails the task, unless `behavior.on.error` permits importing them out of order.
+                    if reader.is_interleaved {
+                        self.accept_disorder(&object)?;
+                    }
+
+                    // `sent` is the number of this object's records that were imported earlier. They are read again,
+                    // but not sent.
+                    let sent = self
+                        .stored_offset(&object, Some(&reader.digest))
+                        .and_then(|offset| offset.get("offset")?.as_u64())
+                        .unwrap_or(0);
+                    self.open = Some(OpenObject { object, reader, read: 0, sent });
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Fails, or only warns if `behavior.on.error` allows, for an object whose records would be imported out of order.

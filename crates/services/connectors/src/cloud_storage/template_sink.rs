@@ -17,6 +17,7 @@ use connect::converter::AvroEncoder;
 use connect::{Connector, Error, OffsetChanges, Plugin, Result, SinkRecord, Tasks, async_trait};
 use indexmap::IndexMap;
 
+use crate::common::boxed_future::BoxFuture;
 use crate::common::object_destination::Destination;
 use crate::common::object_formats::{Body, Entry};
 use crate::common::object_sink::Backend;
@@ -108,7 +109,6 @@ impl AsRef<Entry> for Prepared {
     }
 }
 
-#[async_trait]
 impl Buffer for TemplateBuffer {
     /// All objects are stored together.
     type Batch = ();
@@ -204,28 +204,35 @@ impl Buffer for TemplateBuffer {
 
     /// Stores all buffered objects. A group is forgotten once it is stored, so a retry continues with the other
     /// groups.
-    async fn store(&mut self, destination: &mut Destination, _all: ()) -> Result<()> {
-        // An object that is named by key is meant to be replaced, whichever topic the new record comes from.
-        let checks_origin = !self.template.is_by_key() || self.template.is_ambiguous;
-        while let Some(((partition, _), objects)) = self.groups.last() {
-            for Object { name, topic, offsets, body } in objects {
-                let bytes =
-                    self.layout.encode(body, topic, destination).await.map_err(|error| error.within(name))?;
-                let origin = destination.origin(partition, offsets).filter(|_| checks_origin);
-                destination.put(vec![Upload::new(name, bytes)], offsets, origin.as_ref()).await?;
+    fn store<'a>(&'a mut self, destination: &'a mut Destination, _all: ()) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            // An object that is named by key is meant to be replaced, whichever topic the new record comes from.
+            let checks_origin = !self.template.is_by_key() || self.template.is_ambiguous;
+            while let Some(((partition, _), objects)) = self.groups.last() {
+                for Object { name, topic, offsets, body } in objects {
+                    let bytes = self
+                        .layout
+                        .encode(body, topic, destination)
+                        .await
+                        .map_err(|error| error.within(name))?;
+                    let origin = destination.origin(partition, offsets).filter(|_| checks_origin);
+                    destination.put(vec![Upload::new(name, bytes)], offsets, origin.as_ref()).await?;
+                }
+                self.bytes -= memory_bytes(objects);
+                self.groups.pop();
             }
-            self.bytes -= memory_bytes(objects);
-            self.groups.pop();
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Empties the buffer even if storing fails, because the worker then delivers the uncommitted records again.
-    async fn flush(&mut self, destination: &mut Destination) -> Result<()> {
-        let stored = self.store(destination, ()).await;
-        self.groups = IndexMap::new();
-        self.bytes = 0;
-        stored.map_err(|error| if error.is_retriable() { error } else { Error::fatal(error.to_string()) })
+    fn flush<'a>(&'a mut self, destination: &'a mut Destination) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let stored = self.store(destination, ()).await;
+            self.groups = IndexMap::new();
+            self.bytes = 0;
+            stored.map_err(|error| if error.is_retriable() { error } else { Error::fatal(error.to_string()) })
+        })
     }
 
     fn first_open_offset(&self, _partition: &TopicPartition) -> Option<i64> {

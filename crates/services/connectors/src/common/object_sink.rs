@@ -28,6 +28,7 @@ use connect::{
 use object_store::TagSet;
 
 use super::avro_file;
+use super::boxed_future::BoxFuture;
 use super::config_keys::{joined, key};
 use super::object_destination::Destination;
 use super::object_formats::{self, Body, Entry, Format};
@@ -343,7 +344,6 @@ fn is_backward_compatible(config: &Config, warnings: &Warnings) -> bool {
     }
 }
 
-#[async_trait]
 impl Buffer for ObjectBuffer {
     /// All open objects of a partition are stored together, so that its offset can be committed.
     type Batch = TopicPartition;
@@ -548,57 +548,67 @@ impl Buffer for ObjectBuffer {
     }
 
     /// Uploads all open objects of a partition, and forgets them. The call can be repeated after an error.
-    async fn store(&mut self, destination: &mut Destination, name: TopicPartition) -> Result<()> {
-        let Some(partition) = self.partitions.get_mut(&name) else { return Ok(()) };
-        for object in &partition.objects {
-            let routed = TopicPartition { topic: object.topic.clone(), partition: name.partition };
-            let prefix = self.layout.prefix(&routed, &name.topic, &object.folder);
-            let offsets = self.layout.offsets(object.first, self.names_last_offset.then_some(object.last));
-            let path = format!("{prefix}{offsets}{}", self.extension);
-            let encoded = object.body.encoded(self.format, &object.topic, destination).await;
-            let mut values = Upload::new(&path, encoded.map_err(|error| error.within(&path))?);
-            values.tags = self.tags.clone().map(|shared| object.tags(shared)).unwrap_or_default();
+    fn store<'a>(
+        &'a mut self,
+        destination: &'a mut Destination,
+        name: TopicPartition,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let Some(partition) = self.partitions.get_mut(&name) else { return Ok(()) };
+            for object in &partition.objects {
+                let routed = TopicPartition { topic: object.topic.clone(), partition: name.partition };
+                let prefix = self.layout.prefix(&routed, &name.topic, &object.folder);
+                let offsets =
+                    self.layout.offsets(object.first, self.names_last_offset.then_some(object.last));
+                let path = format!("{prefix}{offsets}{}", self.extension);
+                let encoded = object.body.encoded(self.format, &object.topic, destination).await;
+                let mut values = Upload::new(&path, encoded.map_err(|error| error.within(&path))?);
+                values.tags = self.tags.clone().map(|shared| object.tags(shared)).unwrap_or_default();
 
-            // The origin names the log of the records. Without it, earlier objects can be neither checked nor deleted.
-            let origin = destination.origin(&name, &object.offsets);
+                // The origin names the log of the records. Without it, earlier objects can be neither checked nor
+                // deleted.
+                let origin = destination.origin(&name, &object.offsets);
 
-            // A name in HDFS may include the last offset, so a repeated write need not overwrite the earlier file.
-            // `replace` stores this file, and deletes the files that begin within its offsets.
-            if self.is_hdfs {
-                let names = Names { prefix: &prefix, extensions: &[&self.extension, self.other_extension] };
-                let offsets = object.first..=object.last;
-                partition
-                    .superseded_files
-                    .replace(destination, &values, &names, offsets, origin.as_ref())
-                    .await?;
-                continue;
+                // A name in HDFS may include the last offset, so a repeated write need not overwrite the earlier file.
+                // `replace` stores this file, and deletes the files that begin within its offsets.
+                if self.is_hdfs {
+                    let names =
+                        Names { prefix: &prefix, extensions: &[&self.extension, self.other_extension] };
+                    let offsets = object.first..=object.last;
+                    partition
+                        .superseded_files
+                        .replace(destination, &values, &names, offsets, origin.as_ref())
+                        .await?;
+                    continue;
+                }
+
+                let mut uploads = Vec::new();
+                let mut extensions = vec![self.extension.as_str()];
+                for (extension, bytes) in object.companions.encode(&self.companions)? {
+                    uploads.push(Upload::new(format!("{prefix}{offsets}{extension}"), bytes));
+                    extensions.push(extension);
+                }
+                // The values come last, so a source that finds them also finds their companions.
+                uploads.push(values);
+                destination.put(uploads, &object.offsets, origin.as_ref()).await?;
+
+                // Earlier objects are deleted only after their records are stored again.
+                let Some(origin) = origin else { continue };
+                let names = Names { prefix: &prefix, extensions: &extensions };
+                let start = self.layout.name_before(&prefix, object.first);
+                let superseded = &mut partition.superseded_objects;
+                if let Err(error) =
+                    superseded.delete(destination, &names, &start, &object.offsets, &origin).await
+                {
+                    self.warnings.warn(
+                        "earlier objects",
+                        format_args!("after an offset reset, they may repeat records: {error}"),
+                    );
+                }
             }
-
-            let mut uploads = Vec::new();
-            let mut extensions = vec![self.extension.as_str()];
-            for (extension, bytes) in object.companions.encode(&self.companions)? {
-                uploads.push(Upload::new(format!("{prefix}{offsets}{extension}"), bytes));
-                extensions.push(extension);
-            }
-            // The values come last, so a source that finds them also finds their companions.
-            uploads.push(values);
-            destination.put(uploads, &object.offsets, origin.as_ref()).await?;
-
-            // Earlier objects are deleted only after their records are stored again.
-            let Some(origin) = origin else { continue };
-            let names = Names { prefix: &prefix, extensions: &extensions };
-            let start = self.layout.name_before(&prefix, object.first);
-            let superseded = &mut partition.superseded_objects;
-            if let Err(error) = superseded.delete(destination, &names, &start, &object.offsets, &origin).await
-            {
-                self.warnings.warn(
-                    "earlier objects",
-                    format_args!("after an offset reset, they may repeat records: {error}"),
-                );
-            }
-        }
-        partition.objects.clear();
-        Ok(())
+            partition.objects.clear();
+            Ok(())
+        })
     }
 
     fn first_open_offset(&self, partition: &TopicPartition) -> Option<i64> {

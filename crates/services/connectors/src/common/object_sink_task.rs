@@ -9,13 +9,15 @@ use client::TopicPartition;
 use connect::config::Config;
 use connect::{Error, ErrorKind, Result, SinkOffsets, SinkRecord, SinkTask, SinkTaskContext, async_trait};
 
+use super::boxed_future::BoxFuture;
 use super::object_destination::Destination;
 use super::object_formats::Entry;
 use super::object_sink::Backend;
 use super::object_storage::Store;
 
 /// The objects that a task has not stored yet, with the naming rule and the format of its connector.
-#[async_trait]
+///
+/// The futures are boxed without `#[async_trait]` to compile faster: see [`BoxFuture`].
 pub(crate) trait Buffer: Send + Sized {
     /// Identifies objects that are stored together, before a commit is requested.
     type Batch: Send;
@@ -52,11 +54,15 @@ pub(crate) trait Buffer: Send + Sized {
     fn skip(&mut self, _record: &SinkRecord) {}
 
     /// Uploads the objects of a batch, and forgets them. The call can be repeated after an error.
-    async fn store(&mut self, destination: &mut Destination, batch: Self::Batch) -> Result<()>;
+    fn store<'a>(
+        &'a mut self,
+        destination: &'a mut Destination,
+        batch: Self::Batch,
+    ) -> BoxFuture<'a, Result<()>>;
 
     /// Stores the objects that do not stay open across a commit.
-    async fn flush(&mut self, _destination: &mut Destination) -> Result<()> {
-        Ok(())
+    fn flush<'a>(&'a mut self, _destination: &'a mut Destination) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move { Ok(()) })
     }
 
     /// Returns the first offset of a partition's objects that are open after [`Self::flush`].

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use connect::config::{Config, ConfigKey, Type, Validation};
-use connect::{Error, Properties, Result, async_trait, path_policy};
+use connect::{Error, Properties, Result, path_policy};
 use http_server::header::{HeaderMap, HeaderName};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path as Key;
@@ -21,6 +21,7 @@ use object_store::{
 use service_runtime::object_stores::{AccessKey, S3Options};
 
 use super::aws::Role;
+use super::boxed_future::BoxFuture;
 use super::config_keys::key;
 pub(crate) use conditional::{Creation, Existing, Upload};
 
@@ -106,16 +107,17 @@ pub(crate) enum Store {
 }
 
 /// A store that only sinks use, such as HDFS.
-#[async_trait]
+///
+/// The futures are boxed without `#[async_trait]` to compile faster: see [`BoxFuture`].
 pub(crate) trait WriteOnlyStore: Send + Sync {
     /// Creates or replaces a file atomically.
-    async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()>;
+    fn put<'a>(&'a self, name: &'a str, bytes: Vec<u8>) -> BoxFuture<'a, Result<()>>;
 
     /// Returns the names of the files in a directory, without the directory. A missing one has none.
-    async fn list(&self, directory: &str) -> Result<Vec<String>>;
+    fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>>>;
 
     /// Deletes a file, if it exists.
-    async fn delete(&self, name: &str) -> Result<()>;
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>>;
 }
 
 impl Store {

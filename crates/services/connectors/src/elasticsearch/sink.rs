@@ -17,6 +17,7 @@ use super::authentication::Login;
 use super::deleted_indices::DeletedIndices;
 use super::http_client::Server;
 use super::{document, http_client};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::config_keys::key;
 
 const KEYS: &[ConfigKey] = &[
@@ -360,76 +361,80 @@ impl IndexTask {
     }
 
     /// Sends a prefix of these records in one request, and returns its length.
-    async fn write(&mut self, records: &[SinkRecord]) -> Result<usize> {
-        let (mut body, mut steps) = (String::new(), Vec::new());
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn write<'a>(&'a mut self, records: &'a [SinkRecord]) -> BoxFuture<'a, Result<usize>> {
+        Box::pin(async move {
+            let (mut body, mut steps) = (String::new(), Vec::new());
 
-        // The value -1 means no limit.
-        let limit = usize::try_from(self.config.int("bulk.size.bytes")).unwrap_or(usize::MAX);
-        for record in records.iter().take(self.config.size("batch.size")) {
-            let index = self.index(record)?;
-            steps.push(match self.action(record, &index) {
-                Ok(Some(lines)) => {
-                    self.ensure_mapping(record, &index).await?;
-                    self.deleted_indices.record_write(&index);
-                    body += &lines;
-                    Step::Sent
+            // The value -1 means no limit.
+            let limit = usize::try_from(self.config.int("bulk.size.bytes")).unwrap_or(usize::MAX);
+            for record in records.iter().take(self.config.size("batch.size")) {
+                let index = self.index(record)?;
+                steps.push(match self.action(record, &index) {
+                    Ok(Some(lines)) => {
+                        self.ensure_mapping(record, &index).await?;
+                        self.deleted_indices.record_write(&index);
+                        body += &lines;
+                        Step::Sent
+                    }
+                    Ok(None) => Step::Skipped,
+                    Err(error) => Step::Invalid(error),
+                });
+                // An invalid record ends the request, so that no later record is written if it fails the task.
+                if body.len() >= limit || matches!(steps.last(), Some(Step::Invalid(_))) {
+                    break;
                 }
-                Ok(None) => Step::Skipped,
-                Err(error) => Step::Invalid(error),
-            });
-            // An invalid record ends the request, so that no later record is written if it fails the task.
-            if body.len() >= limit || matches!(steps.last(), Some(Step::Invalid(_))) {
-                break;
             }
-        }
 
-        let path = "/_bulk?filter_path=items.*.status,items.*.error,error";
-        let response = if body.is_empty() {
-            Json::Null
-        } else {
-            self.server()?.send(Method::POST, path, Some(body)).await?.success()?
-        };
+            let path = "/_bulk?filter_path=items.*.status,items.*.error,error";
+            let response = if body.is_empty() {
+                Json::Null
+            } else {
+                self.server()?.send(Method::POST, path, Some(body)).await?.success()?
+            };
 
-        // The response has one item for each action that was sent, in the same order.
-        let mut items = response["items"].as_array().into_iter().flatten();
-        let count = steps.len();
-        let mut conflicts = Vec::new();
-        for (record, step) in records.iter().zip(steps) {
-            match step {
-                Step::Skipped => {}
-                Step::Invalid(error) => {
-                    self.reject(record, error, self.config.boolean("drop.invalid.message")).await?
-                }
-                Step::Sent => {
-                    let item = items.next().and_then(|item| item.as_object()?.values().next());
-                    let item = item.ok_or_else(|| {
-                        Error::retriable(format!(
-                            "{}: the bulk response has no result for it",
-                            record_location(record)
-                        ))
-                    })?;
+            // The response has one item for each action that was sent, in the same order.
+            let mut items = response["items"].as_array().into_iter().flatten();
+            let count = steps.len();
+            let mut conflicts = Vec::new();
+            for (record, step) in records.iter().zip(steps) {
+                match step {
+                    Step::Skipped => {}
+                    Step::Invalid(error) => {
+                        self.reject(record, error, self.config.boolean("drop.invalid.message")).await?
+                    }
+                    Step::Sent => {
+                        let item = items.next().and_then(|item| item.as_object()?.values().next());
+                        let item = item.ok_or_else(|| {
+                            Error::retriable(format!(
+                                "{}: the bulk response has no result for it",
+                                record_location(record)
+                            ))
+                        })?;
 
-                    // The result is true if the document already had this version or a later one.
-                    if self.handle_item_result(record, item).await? {
-                        conflicts.push(record);
+                        // The result is true if the document already had this version or a later one.
+                        if self.handle_item_result(record, item).await? {
+                            conflicts.push(record);
+                        }
                     }
                 }
+
+                // The record is reported as done whether it was written, skipped or rejected. That progress ends a
+                // series of failed attempts.
+                self.context.written(record);
+                self.failures = 0;
             }
 
-            // The record is reported as done whether it was written, skipped or rejected. That progress ends a series
-            // of failed attempts.
-            self.context.written(record);
-            self.failures = 0;
-        }
-
-        if let Some(first) = conflicts.first() {
-            tracing::warn!(
-                "{} records from {} on were not written, because their documents have the same or a later version",
-                conflicts.len(),
-                record_location(first)
-            );
-        }
-        Ok(count)
+            if let Some(first) = conflicts.first() {
+                tracing::warn!(
+                    "{} records from {} on were not written, because their documents have the same or a later version",
+                    conflicts.len(),
+                    record_location(first)
+                );
+            }
+            Ok(count)
+        })
     }
 
     /// Handles the result of one action. Returns whether the document already had this version or a later one.

@@ -1,10 +1,11 @@
 //! Stores files in HDFS through Hadoop's RPC protocol.
 
-use connect::{Error, Result, async_trait, path_policy};
+use connect::{Error, Result, path_policy};
 use hdfs_native::{Client, ClientBuilder, HdfsError, WriteOptions};
 use http_server::Url;
 
 use super::{TIMEOUT, hidden_name};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::object_storage::WriteOnlyStore;
 
 const DEFAULT_PORT: u16 = 8020;
@@ -80,36 +81,39 @@ async fn call<T>(operation: impl Future<Output = hdfs_native::Result<T>>) -> Res
         .map_err(classify)
 }
 
-#[async_trait]
 impl WriteOnlyStore for Hdfs {
-    async fn list(&self, directory: &str) -> Result<Vec<String>> {
-        let files = call(async {
-            match self.client.list_status(&self.path(directory), false).await {
-                Err(HdfsError::FileNotFound(_)) => Ok(Vec::new()),
-                listed => listed,
-            }
+    fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>>> {
+        Box::pin(async move {
+            let files = call(async {
+                match self.client.list_status(&self.path(directory), false).await {
+                    Err(HdfsError::FileNotFound(_)) => Ok(Vec::new()),
+                    listed => listed,
+                }
+            })
+            .await?;
+            Ok(files.iter().filter_map(|file| file.path.rsplit('/').next().map(str::to_owned)).collect())
         })
-        .await?;
-        Ok(files.iter().filter_map(|file| file.path.rsplit('/').next().map(str::to_owned)).collect())
     }
 
-    async fn delete(&self, name: &str) -> Result<()> {
-        call(self.client.delete(&self.path(name), false)).await.map(drop)
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move { call(self.client.delete(&self.path(name), false)).await.map(drop) })
     }
 
-    async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
-        let path = self.path(name);
-        let hidden = hidden_name(&path);
-        call(Box::pin(async {
-            let mut file = self
-                .client
-                .create(&hidden, WriteOptions::default().overwrite(true).create_parent(true))
-                .await?;
-            file.write_bytes(bytes.into()).await?;
-            file.hsync().await?;
-            file.close().await?;
-            self.client.rename(&hidden, &path, true).await
-        }))
-        .await
+    fn put<'a>(&'a self, name: &'a str, bytes: Vec<u8>) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let path = self.path(name);
+            let hidden = hidden_name(&path);
+            call(Box::pin(async {
+                let mut file = self
+                    .client
+                    .create(&hidden, WriteOptions::default().overwrite(true).create_parent(true))
+                    .await?;
+                file.write_bytes(bytes.into()).await?;
+                file.hsync().await?;
+                file.close().await?;
+                self.client.rename(&hidden, &path, true).await
+            }))
+            .await
+        })
     }
 }

@@ -1,10 +1,11 @@
 //! Stores files in HDFS through WebHDFS.
 
-use connect::{Error, Result, async_trait};
+use connect::{Error, Result};
 use http_server::{Client, Method, RequestBuilder, StatusCode, Url};
 use serde_json::Value as Json;
 
 use super::{TIMEOUT, hidden_name};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::object_storage::WriteOnlyStore;
 
 const API: &str = "/webhdfs/v1";
@@ -94,64 +95,70 @@ impl WebHdfs {
     }
 }
 
-#[async_trait]
 impl WriteOnlyStore for WebHdfs {
-    async fn list(&self, directory: &str) -> Result<Vec<String>> {
-        let (status, body) =
-            fetch(self.request(Method::GET, &self.path(directory), &[("op", "LISTSTATUS")])).await?;
-        if status == StatusCode::NOT_FOUND {
-            return Ok(Vec::new());
-        }
-        let listing = parse(status, &body)?;
-        let files = listing["FileStatuses"]["FileStatus"]
-            .as_array()
-            .ok_or_else(|| Error::retriable(format!("HDFS does not list {directory}")))?;
-        Ok(files.iter().filter_map(|file| file["pathSuffix"].as_str().map(str::to_owned)).collect())
+    fn list<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>>> {
+        Box::pin(async move {
+            let (status, body) =
+                fetch(self.request(Method::GET, &self.path(directory), &[("op", "LISTSTATUS")])).await?;
+            if status == StatusCode::NOT_FOUND {
+                return Ok(Vec::new());
+            }
+            let listing = parse(status, &body)?;
+            let files = listing["FileStatuses"]["FileStatus"]
+                .as_array()
+                .ok_or_else(|| Error::retriable(format!("HDFS does not list {directory}")))?;
+            Ok(files.iter().filter_map(|file| file["pathSuffix"].as_str().map(str::to_owned)).collect())
+        })
     }
 
-    async fn delete(&self, name: &str) -> Result<()> {
-        send(self.request(Method::DELETE, &self.path(name), &[("op", "DELETE"), ("recursive", "false")]))
-            .await
-            .map(drop)
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            send(self.request(Method::DELETE, &self.path(name), &[("op", "DELETE"), ("recursive", "false")]))
+                .await
+                .map(drop)
+        })
     }
 
     /// Writes a hidden file and then renames it, so that readers never see a part of the file.
-    async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<()> {
-        let path = self.path(name);
-        let hidden = hidden_name(&path);
+    fn put<'a>(&'a self, name: &'a str, bytes: Vec<u8>) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let path = self.path(name);
+            let hidden = hidden_name(&path);
 
-        // The NameNode names the DataNode that takes the bytes.
-        let created = send(self.request(
-            Method::PUT,
-            &hidden,
-            &[("op", "CREATE"), ("overwrite", "true"), ("noredirect", "true")],
-        ))
-        .await?;
-
-        // The location must keep the configured scheme, so that the bytes of an HTTPS connection are not sent
-        // unencrypted.
-        let location = created["Location"]
-            .as_str()
-            .and_then(|url| Url::parse(url).ok())
-            .filter(|url| url.scheme() == self.root.scheme() && url.path().starts_with(API));
-        let location = location
-            .ok_or_else(|| Error::fatal("the response names no DataNode; Hadoop 2.9 or later is needed"))?;
-        send(self.client.put(location).header("content-type", "application/octet-stream").body(bytes))
+            // The NameNode names the DataNode that takes the bytes.
+            let created = send(self.request(
+                Method::PUT,
+                &hidden,
+                &[("op", "CREATE"), ("overwrite", "true"), ("noredirect", "true")],
+            ))
             .await?;
 
-        // `rename` returns false if an HttpFS gateway finds that the destination exists.
-        if self.rename(&hidden, &path).await? {
-            return Ok(());
-        }
+            // The location must keep the configured scheme, so that the bytes of an HTTPS connection are not sent
+            // unencrypted.
+            let location = created["Location"]
+                .as_str()
+                .and_then(|url| Url::parse(url).ok())
+                .filter(|url| url.scheme() == self.root.scheme() && url.path().starts_with(API));
+            let location = location.ok_or_else(|| {
+                Error::fatal("the response names no DataNode; Hadoop 2.9 or later is needed")
+            })?;
+            send(self.client.put(location).header("content-type", "application/octet-stream").body(bytes))
+                .await?;
 
-        // HttpFS does not overwrite, so the old file must be deleted. That happens only after checking that its
-        // replacement exists.
-        send(self.request(Method::GET, &hidden, &[("op", "GETFILESTATUS")])).await?;
-        self.delete(name).await?;
-        if self.rename(&hidden, &path).await? {
-            Ok(())
-        } else {
-            Err(Error::retriable(format!("HDFS refuses to rename {hidden} to {path}")))
-        }
+            // `rename` returns false if an HttpFS gateway finds that the destination exists.
+            if self.rename(&hidden, &path).await? {
+                return Ok(());
+            }
+
+            // HttpFS does not overwrite, so the old file must be deleted. That happens only after checking that its
+            // replacement exists.
+            send(self.request(Method::GET, &hidden, &[("op", "GETFILESTATUS")])).await?;
+            self.delete(name).await?;
+            if self.rename(&hidden, &path).await? {
+                Ok(())
+            } else {
+                Err(Error::retriable(format!("HDFS refuses to rename {hidden} to {path}")))
+            }
+        })
     }
 }

@@ -7,6 +7,7 @@ use client::{Admin, Producer, ProducerOptions, Record, Secured};
 use connect::config::{Config, ConfigKey, Type, Validator};
 use connect::{Error, Result, SinkRecord};
 
+use crate::common::boxed_future::BoxFuture;
 use crate::common::config_keys::key;
 
 const FORMATS: Validator = Validator::OneOfAnyCase(&["json", "string"]);
@@ -62,23 +63,26 @@ struct Topic {
 }
 
 impl Reporter {
-    pub(super) async fn of(config: &Config) -> Result<Self> {
-        let servers = config.string("reporter.bootstrap.servers");
-        if servers.is_empty() {
-            if !config.with_prefix("reporter.").is_empty() {
-                tracing::warn!("the reporter settings have no effect without reporter.bootstrap.servers");
+    /// Boxed to compile faster: see [`BoxFuture`].
+    pub(super) fn of(config: &Config) -> BoxFuture<'_, Result<Self>> {
+        Box::pin(async move {
+            let servers = config.string("reporter.bootstrap.servers");
+            if servers.is_empty() {
+                if !config.with_prefix("reporter.").is_empty() {
+                    tracing::warn!("the reporter settings have no effect without reporter.bootstrap.servers");
+                }
+                return Ok(Self::default());
             }
-            return Ok(Self::default());
-        }
 
-        let mut options = Secured::from(ProducerOptions::new(servers));
-        crate::common::client_options::apply(config, &["reporter.producer."], |name, value| {
-            options.set(name, value)
-        })?;
-        let producer = options.build().await?;
-        Ok(Self {
-            results: Topic::of(config, "result", &producer).await?,
-            errors: Topic::of(config, "error", &producer).await?,
+            let mut options = Secured::from(ProducerOptions::new(servers));
+            crate::common::client_options::apply(config, &["reporter.producer."], |name, value| {
+                options.set(name, value)
+            })?;
+            let producer = options.build().await?;
+            Ok(Self {
+                results: Topic::of(config, "result", &producer).await?,
+                errors: Topic::of(config, "error", &producer).await?,
+            })
         })
     }
 

@@ -16,6 +16,7 @@ use super::history::History;
 use super::metadata::elements;
 use super::{aws_login, failed};
 use crate::common::aws::Signer;
+use crate::common::boxed_future::BoxFuture;
 
 /// The header that asks for credentials for a table's files. Polaris returns no credentials without this header.
 pub(super) const DELEGATION_HEADER: &str = "X-Iceberg-Access-Delegation";
@@ -212,21 +213,24 @@ pub(super) async fn back_off(attempt: u32) {
 }
 
 impl Catalog {
-    pub(super) async fn open(config: &Config) -> Result<Self> {
-        let opened = async { Self::connect(config, aws_login::signer(config)?).await }.await;
+    /// Boxed to compile faster: see [`BoxFuture`].
+    pub(super) fn open(config: &Config) -> BoxFuture<'_, Result<Self>> {
+        Box::pin(async move {
+            let opened = async { Self::connect(config, aws_login::signer(config)?).await }.await;
 
-        // A connector created before 1.1 may have this setting for a catalog that takes no signature, because the
-        // setting had no effect then.
-        const AUTH_TYPE: &str = "iceberg.catalog.rest.auth.type";
-        if let Err(error) = &opened
-            && config.created_by() < Release::V1_1
-            && config.string(AUTH_TYPE).eq_ignore_ascii_case("sigv4")
-            && let Ok(unsigned) = Self::connect(config, None).await
-        {
-            config.warnings().warn(AUTH_TYPE, format_args!("requests are not signed: {error}"));
-            return Ok(unsigned);
-        }
-        opened
+            // A connector created before 1.1 may have this setting for a catalog that takes no signature, because the
+            // setting had no effect then.
+            const AUTH_TYPE: &str = "iceberg.catalog.rest.auth.type";
+            if let Err(error) = &opened
+                && config.created_by() < Release::V1_1
+                && config.string(AUTH_TYPE).eq_ignore_ascii_case("sigv4")
+                && let Ok(unsigned) = Self::connect(config, None).await
+            {
+                config.warnings().warn(AUTH_TYPE, format_args!("requests are not signed: {error}"));
+                return Ok(unsigned);
+            }
+            opened
+        })
     }
 
     /// Creates the client, and merges the catalog's own configuration into its settings. `signer` signs the requests

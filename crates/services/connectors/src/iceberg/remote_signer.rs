@@ -17,6 +17,7 @@ use serde_json::{Value as Json, json};
 use super::catalog::Catalog;
 use super::failed;
 use super::metadata::elements;
+use crate::common::boxed_future::BoxFuture;
 
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(240);
 
@@ -34,37 +35,45 @@ impl RemoteSigner {
     }
 
     /// Has the catalog sign a request, and then sends the request to S3. The body is not sent to the catalog.
-    async fn send(&self, request: HttpRequest) -> Result<HttpResponse> {
-        let (mut parts, body) = request.into_parts();
-        let uri = parts.uri.to_string();
-        let headers: Json = parts
-            .headers
-            .iter()
-            .filter_map(|(name, value)| Some((name.as_str(), vec![value.to_str().ok()?])))
-            .collect();
-        let unsigned =
-            json!({"region": self.region, "uri": uri, "method": parts.method.as_str(), "headers": headers});
-        let signed = self.catalog.lock().await.post(&self.url, &unsigned).await;
-        let signed = signed.map_err(|error| error.within("remote signing"))?;
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn send(&self, request: HttpRequest) -> BoxFuture<'_, Result<HttpResponse>> {
+        Box::pin(async move {
+            let (mut parts, body) = request.into_parts();
+            let uri = parts.uri.to_string();
+            let headers: Json = parts
+                .headers
+                .iter()
+                .filter_map(|(name, value)| Some((name.as_str(), vec![value.to_str().ok()?])))
+                .collect();
+            let unsigned = json!({
+                "region": self.region,
+                "uri": uri,
+                "method": parts.method.as_str(),
+                "headers": headers,
+            });
+            let signed = self.catalog.lock().await.post(&self.url, &unsigned).await;
+            let signed = signed.map_err(|error| error.within("remote signing"))?;
 
-        for (name, values) in signed["headers"].as_object().into_iter().flatten() {
-            let values: Vec<_> = elements(values).filter_map(Json::as_str).collect();
-            let name: HeaderName = name.parse().map_err(failed)?;
-            parts.headers.insert(name, values.join(",").parse().map_err(failed)?);
-        }
+            for (name, values) in signed["headers"].as_object().into_iter().flatten() {
+                let values: Vec<_> = elements(values).filter_map(Json::as_str).collect();
+                let name: HeaderName = name.parse().map_err(failed)?;
+                parts.headers.insert(name, values.join(",").parse().map_err(failed)?);
+            }
 
-        let body = body.collect().await.map_err(failed)?.to_bytes();
-        let request = self.client.request(parts.method, signed["uri"].as_str().unwrap_or(&uri));
-        let request = request.headers(parts.headers).body(body).timeout(TRANSFER_TIMEOUT);
-        let received = request.send().await.map_err(|error| Error::retriable(describe(error)))?;
+            let body = body.collect().await.map_err(failed)?.to_bytes();
+            let request = self.client.request(parts.method, signed["uri"].as_str().unwrap_or(&uri));
+            let request = request.headers(parts.headers).body(body).timeout(TRANSFER_TIMEOUT);
+            let received = request.send().await.map_err(|error| Error::retriable(describe(error)))?;
 
-        let status = received.status();
-        let headers = received.headers().clone();
-        let body = received.bytes().await.map_err(|error| Error::retriable(describe(error)))?;
-        let mut response = HttpResponse::new(body.into());
-        *response.status_mut() = status;
-        *response.headers_mut() = headers;
-        Ok(response)
+            let status = received.status();
+            let headers = received.headers().clone();
+            let body = received.bytes().await.map_err(|error| Error::retriable(describe(error)))?;
+            let mut response = HttpResponse::new(body.into());
+            *response.status_mut() = status;
+            *response.headers_mut() = headers;
+            Ok(response)
+        })
     }
 }
 

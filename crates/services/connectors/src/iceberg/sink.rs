@@ -24,6 +24,7 @@ use super::{
     COMMIT_INTERVAL, TABULAR_COMMIT_INTERVAL, catalog, commit_interval, offsets, partition, table,
     tabular_commit_interval, upkeep,
 };
+use crate::common::boxed_future::BoxFuture;
 use crate::common::config_keys::{TASK_COUNT, TASK_INDEX, joined, key};
 use crate::common::task_distribution::numbered_tasks;
 
@@ -248,18 +249,22 @@ impl Connector for IcebergSink {
 }
 
 /// Applies a user's new offsets, or a reset for `None`, to the offsets that the connector's tables store.
-async fn alter_tables(
-    properties: &Properties,
-    changes: Option<&BTreeMap<TopicPartition, Option<i64>>>,
-) -> Result<bool> {
-    let config = Config::parse(&[KEYS], properties)?;
-    let mut catalog = Catalog::open(&config).await?;
-    let tables = match config.list("iceberg.tables") {
-        [] => catalog.tables().await?,
-        listed => listed.to_vec(),
-    };
-    let connector = properties.get("name").map_or("", String::as_str);
-    offsets::alter(&mut catalog, &tables, connector, changes).await.map(|()| true)
+///
+/// Boxed to compile faster: see [`BoxFuture`].
+fn alter_tables<'a>(
+    properties: &'a Properties,
+    changes: Option<&'a BTreeMap<TopicPartition, Option<i64>>>,
+) -> BoxFuture<'a, Result<bool>> {
+    Box::pin(async move {
+        let config = Config::parse(&[KEYS], properties)?;
+        let mut catalog = Catalog::open(&config).await?;
+        let tables = match config.list("iceberg.tables") {
+            [] => catalog.tables().await?,
+            listed => listed.to_vec(),
+        };
+        let connector = properties.get("name").map_or("", String::as_str);
+        offsets::alter(&mut catalog, &tables, connector, changes).await.map(|()| true)
+    })
 }
 
 /// Returns whether a partition is read from its start when a listed table has none of its records. This never holds
@@ -345,14 +350,18 @@ impl IcebergTask {
     }
 
     /// Adds a table to `tables`, if the table exists.
-    async fn open_table(&mut self, name: &str) -> Result<()> {
-        let catalog = self.catalog.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
-        let table = Table::open(name, catalog, &self.config, &self.context).await?;
-        if let (Some(table), Some(added)) = (&table, &mut self.added_columns) {
-            added.follow_ids(&table.known_id_names()?);
-        }
-        self.tables.extend(table.map(|table| (name.to_owned(), table)));
-        Ok(())
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn open_table<'a>(&'a mut self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let catalog = self.catalog.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+            let table = Table::open(name, catalog, &self.config, &self.context).await?;
+            if let (Some(table), Some(added)) = (&table, &mut self.added_columns) {
+                added.follow_ids(&table.known_id_names()?);
+            }
+            self.tables.extend(table.map(|table| (name.to_owned(), table)));
+            Ok(())
+        })
     }
 
     /// Opens a table for its first record, and creates the table if that is enabled. A delete does not create a table.
@@ -501,6 +510,25 @@ impl IcebergTask {
         self.context.request_commit();
         Ok(())
     }
+
+    /// Adds the records, and then commits if a commit is due.
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn add_batch<'a>(&'a mut self, records: &'a [SinkRecord]) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let mut rest = records;
+            // The records of a partition are adjacent, so its offset is looked up and stored once.
+            for run in records.chunk_by(|record, next| record.origin == next.origin) {
+                let origin = &run[0].origin;
+                let mut next_offset = self.next_offset.get(origin).copied().unwrap_or(i64::MIN);
+                let result = self.add_run(rest, run.len(), &mut next_offset).await;
+                self.next_offset.insert(origin.clone(), next_offset);
+                result?;
+                rest = &rest[run.len()..];
+            }
+            self.commit_if_due().await
+        })
+    }
 }
 
 #[async_trait]
@@ -525,17 +553,7 @@ impl SinkTask for IcebergTask {
     }
 
     async fn put(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let mut rest = records;
-        // The records of a partition are adjacent, so its offset is looked up and stored once.
-        for run in records.chunk_by(|record, next| record.origin == next.origin) {
-            let origin = &run[0].origin;
-            let mut next_offset = self.next_offset.get(origin).copied().unwrap_or(i64::MIN);
-            let result = self.add_run(rest, run.len(), &mut next_offset).await;
-            self.next_offset.insert(origin.clone(), next_offset);
-            result?;
-            rest = &rest[run.len()..];
-        }
-        self.commit_if_due().await
+        self.add_batch(records).await
     }
 
     fn applies_deletes(&self) -> bool {

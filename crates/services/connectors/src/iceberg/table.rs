@@ -30,6 +30,7 @@ use super::snapshot::{self, Attempts};
 use super::types::NameMatcher;
 use super::unchanged_values::{ADVICE, Placeholders};
 use super::upkeep::{self, Upkeep};
+use crate::common::boxed_future::BoxFuture;
 
 /// How often a table without commits is checked for a rollback.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -248,17 +249,21 @@ impl Table {
     }
 
     /// Returns the partitions of which the table has no record.
-    pub(super) async fn unwritten(
-        &mut self,
-        partitions: &[TopicPartition],
-        catalog: &mut Catalog,
-    ) -> Result<Vec<TopicPartition>> {
-        let stored = self.reload(catalog).await?;
-        Ok(partitions
-            .iter()
-            .filter(|partition| stored.written(partition, &self.identity(partition)).next == 0)
-            .cloned()
-            .collect())
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    pub(super) fn unwritten<'a>(
+        &'a mut self,
+        partitions: &'a [TopicPartition],
+        catalog: &'a mut Catalog,
+    ) -> BoxFuture<'a, Result<Vec<TopicPartition>>> {
+        Box::pin(async move {
+            let stored = self.reload(catalog).await?;
+            Ok(partitions
+                .iter()
+                .filter(|partition| stored.written(partition, &self.identity(partition)).next == 0)
+                .cloned()
+                .collect())
+        })
     }
 
     /// Drops the waiting changes of partitions that another task takes over.

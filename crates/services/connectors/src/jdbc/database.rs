@@ -1,10 +1,11 @@
 //! The database interface of the JDBC connectors. `postgres.rs`, `mysql.rs` and `sqlite.rs` implement it.
 
-use connect::{Error, Result, SchemaRef, Value, async_trait};
+use connect::{Error, Result, SchemaRef, Value};
 use tokio::sync::mpsc;
 
 use super::dialect::Dialect;
 use super::types::ReadOptions;
+use crate::common::boxed_future::BoxFuture;
 
 /// A fully qualified table name. Parts that the database does not have are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -121,38 +122,47 @@ pub(crate) struct Target {
 }
 
 /// A connection to a database, with the operations that the source and the sink need.
-#[async_trait]
+///
+/// The futures are boxed without `#[async_trait]` to compile faster: see [`BoxFuture`].
 pub(crate) trait Database: Send {
     fn dialect(&self) -> Dialect;
 
     /// Returns all tables and views with their types: `TABLE`, `VIEW`….
-    async fn tables(&mut self) -> Result<Vec<(TableId, String)>>;
+    fn tables(&mut self) -> BoxFuture<'_, Result<Vec<(TableId, String)>>>;
 
     /// Returns a table's columns in order, or none if it does not exist. An unqualified name is resolved as
     /// in a query.
-    async fn columns(&mut self, table: &TableId) -> Result<Vec<TableColumn>>;
+    fn columns<'a>(&'a mut self, table: &'a TableId) -> BoxFuture<'a, Result<Vec<TableColumn>>>;
 
     /// Returns the database's current time, in microseconds since the epoch.
-    async fn now(&mut self) -> Result<i64>;
+    fn now(&mut self) -> BoxFuture<'_, Result<i64>>;
 
     /// Runs a query. The next query waits until these rows are read or dropped.
-    async fn select(&mut self, query: Query) -> Result<Rows>;
+    fn select(&mut self, query: Query) -> BoxFuture<'_, Result<Rows>>;
 
     /// Runs a DDL statement.
-    async fn execute(&mut self, sql: &str) -> Result<()>;
+    fn execute<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<()>>;
 
     /// Returns an id that changes when a table is recreated, if the database has one.
-    async fn table_identity(&mut self, _table: &TableId) -> Result<Option<String>> {
-        Ok(None)
+    fn table_identity<'a>(&'a mut self, _table: &'a TableId) -> BoxFuture<'a, Result<Option<String>>> {
+        Box::pin(async move { Ok(None) })
     }
 
     /// Applies the changes in order, in one transaction. The transaction commits only while the task has its lease, so
     /// a successor task's write of the same rows comes later, or waits for the row locks.
-    async fn write(&mut self, changes: &[Changes], task: &connect::SinkTaskContext) -> Result<()>;
+    fn write<'a>(
+        &'a mut self,
+        changes: &'a [Changes],
+        task: &'a connect::SinkTaskContext,
+    ) -> BoxFuture<'a, Result<()>>;
 
     /// Whether these timestamp columns of a query compare in UTC instead of `db.timezone`.
-    async fn compares_in_utc(&mut self, _query: &str, _columns: &[String]) -> Result<bool> {
-        Ok(false)
+    fn compares_in_utc<'a>(
+        &'a mut self,
+        _query: &'a str,
+        _columns: &'a [String],
+    ) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move { Ok(false) })
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use self::tls::Encryption;
 pub(super) use self::tls::is_store_parameter;
-use connect::{Error, Result, Schema, SinkTaskContext, Value, Warnings, async_trait};
+use connect::{Error, Result, Schema, SinkTaskContext, Value, Warnings};
 use mysql_async::consts::{ColumnFlags, ColumnType as Wire};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Params, TxOpts, Value as Sql};
@@ -17,6 +17,7 @@ use super::database::{
 };
 use super::dialect::{Dialect, SqlFormatter};
 use super::types::{ColumnType, ReadOptions};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::jdbc_url::Address;
 use crate::common::jdbc_url::Login;
 use crate::common::sql_datetime::{self, Zone};
@@ -217,176 +218,211 @@ fn column_type(column: &mysql_async::Column, years_are_dates: bool) -> ColumnTyp
     }
 }
 
-#[async_trait]
 impl Database for MySql {
     fn dialect(&self) -> Dialect {
         Dialect::MySql
     }
 
-    async fn tables(&mut self) -> Result<Vec<(TableId, String)>> {
-        let sql = "SELECT table_schema, table_name, table_type FROM information_schema.tables \
-                   WHERE table_schema = DATABASE() OR DATABASE() IS NULL AND table_schema NOT IN \
-                   ('mysql','information_schema','performance_schema','sys') ORDER BY 1, 2";
-        let rows: Vec<(String, String, String)> =
-            self.conn.lock().await.query(sql).await.map_err(|error| failed("list the tables", &error))?;
-        let table = |(catalog, name, kind): (String, String, String)| {
-            let kind = if kind.contains("VIEW") { "VIEW" } else { "TABLE" };
-            (TableId { catalog, name, ..TableId::default() }, kind.to_owned())
-        };
-        Ok(rows.into_iter().map(table).collect())
+    fn tables(&mut self) -> BoxFuture<'_, Result<Vec<(TableId, String)>>> {
+        Box::pin(async move {
+            let sql = "SELECT table_schema, table_name, table_type FROM information_schema.tables \
+                       WHERE table_schema = DATABASE() OR DATABASE() IS NULL AND table_schema NOT IN \
+                       ('mysql','information_schema','performance_schema','sys') ORDER BY 1, 2";
+            let rows: Vec<(String, String, String)> =
+                self.conn.lock().await.query(sql).await.map_err(|error| failed("list the tables", &error))?;
+            let table = |(catalog, name, kind): (String, String, String)| {
+                let kind = if kind.contains("VIEW") { "VIEW" } else { "TABLE" };
+                (TableId { catalog, name, ..TableId::default() }, kind.to_owned())
+            };
+            Ok(rows.into_iter().map(table).collect())
+        })
     }
 
-    async fn columns(&mut self, table: &TableId) -> Result<Vec<TableColumn>> {
-        let sql = "SELECT column_name, column_type, is_nullable, column_key, extra FROM information_schema.columns \
-                   WHERE table_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND table_name = ? ORDER BY ordinal_position";
-        let parameters = (&table.catalog, &table.name);
-        let rows: std::result::Result<Vec<(String, String, String, String, String)>, _> =
-            self.conn.lock().await.exec(sql, parameters).await;
-        let rows = rows.map_err(|error| failed(&format!("read the columns of {table}"), &error))?;
-        let column =
-            |(name, kind, nullable, key, extra): (String, String, String, String, String)| TableColumn {
-                name,
-                kind,
-                nullable: nullable == "YES",
-                key: key == "PRI",
-                is_auto_increment: extra.contains("auto_increment"),
-            };
-        Ok(rows.into_iter().map(column).collect())
+    fn columns<'a>(&'a mut self, table: &'a TableId) -> BoxFuture<'a, Result<Vec<TableColumn>>> {
+        Box::pin(async move {
+            let sql = "SELECT column_name, column_type, is_nullable, column_key, extra FROM information_schema.columns \
+                       WHERE table_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND table_name = ? ORDER BY ordinal_position";
+            let parameters = (&table.catalog, &table.name);
+            let rows = self.conn.lock().await.exec(sql, parameters).await;
+            let rows: Vec<(String, String, String, String, String)> =
+                rows.map_err(|error| failed(&format!("read the columns of {table}"), &error))?;
+            let column =
+                |(name, kind, nullable, key, extra): (String, String, String, String, String)| TableColumn {
+                    name,
+                    kind,
+                    nullable: nullable == "YES",
+                    key: key == "PRI",
+                    is_auto_increment: extra.contains("auto_increment"),
+                };
+            Ok(rows.into_iter().map(column).collect())
+        })
     }
 
     /// Identifies the server, because a MySQL table has no id. Returns `None` for a replica or a list of hosts,
     /// because connections may alternate between servers.
-    async fn table_identity(&mut self, _table: &TableId) -> Result<Option<String>> {
-        let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_only', 'innodb_read_only', 'server_id', 'server_uuid')";
-        let rows: Vec<(String, String)> =
-            self.conn.lock().await.query(sql).await.map_err(|error| failed("identify the server", &error))?;
-        let value =
-            |name: &str| rows.iter().find(|(variable, _)| variable == name).map(|(_, value)| value.clone());
-        let is_replica = rows.iter().any(|(_, value)| value == "ON");
-        Ok(value("server_uuid").or_else(|| value("server_id")).filter(|_| !is_replica && self.has_one_host))
+    fn table_identity<'a>(&'a mut self, _table: &'a TableId) -> BoxFuture<'a, Result<Option<String>>> {
+        Box::pin(async move {
+            let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_only', 'innodb_read_only', 'server_id', 'server_uuid')";
+            let rows: Vec<(String, String)> = self
+                .conn
+                .lock()
+                .await
+                .query(sql)
+                .await
+                .map_err(|error| failed("identify the server", &error))?;
+            let value = |name: &str| {
+                rows.iter().find(|(variable, _)| variable == name).map(|(_, value)| value.clone())
+            };
+            let is_replica = rows.iter().any(|(_, value)| value == "ON");
+            Ok(value("server_uuid")
+                .or_else(|| value("server_id"))
+                .filter(|_| !is_replica && self.has_one_host))
+        })
     }
 
-    async fn now(&mut self) -> Result<i64> {
-        let now: std::result::Result<Option<String>, _> =
-            self.conn.lock().await.query_first("SELECT CAST(UTC_TIMESTAMP(6) AS CHAR)").await;
-        let now = now.map_err(|error| failed("read the current time", &error))?.unwrap_or_default();
-        sql_datetime::read_timestamp(&now, Zone::default())
-            .ok_or_else(|| Error::fatal(format!("the database returned an invalid current time: {now}")))
+    fn now(&mut self) -> BoxFuture<'_, Result<i64>> {
+        Box::pin(async move {
+            let now: std::result::Result<Option<String>, _> =
+                self.conn.lock().await.query_first("SELECT CAST(UTC_TIMESTAMP(6) AS CHAR)").await;
+            let now = now.map_err(|error| failed("read the current time", &error))?.unwrap_or_default();
+            sql_datetime::read_timestamp(&now, Zone::default())
+                .ok_or_else(|| Error::fatal(format!("the database returned an invalid current time: {now}")))
+        })
     }
 
     /// Starts a query, and returns its schema with a channel of batches of rows. A spawned task sends the schema
     /// through `describe`, and then the rows. That task ends early when a send fails, because the receiver is gone.
-    async fn select(&mut self, query: Query) -> Result<Rows> {
-        let what = format!("run {}", query.sql);
-        let mut conn = self.conn.clone().lock_owned().await;
-        let (mut sender, batches) = RowSender::new(query.batch);
-        let (describe, described) = tokio::sync::oneshot::channel();
-        let (session_zone, zero_dates) = (self.session_zone, self.zero_dates);
-        let years_are_dates = self.years_are_dates;
+    fn select(&mut self, query: Query) -> BoxFuture<'_, Result<Rows>> {
+        Box::pin(async move {
+            let what = format!("run {}", query.sql);
+            let mut conn = self.conn.clone().lock_owned().await;
+            let (mut sender, batches) = RowSender::new(query.batch);
+            let (describe, described) = tokio::sync::oneshot::channel();
+            let (session_zone, zero_dates) = (self.session_zone, self.zero_dates);
+            let years_are_dates = self.years_are_dates;
 
-        // The result set borrows the connection, so both move to the task that reads the rows.
-        tokio::spawn(async move {
-            let mut rows = match conn.exec_iter(query.sql.as_str(), ()).await {
-                Ok(rows) => rows,
-                Err(error) => return drop(describe.send(Err(failed(&what, &error)))),
-            };
-
-            let columns = rows.columns().unwrap_or_default();
-            let kinds: Vec<_> = columns.iter().map(|column| column_type(column, years_are_dates)).collect();
-            let names = columns.iter().map(mysql_async::Column::name_str).collect::<Vec<_>>();
-            let timestamp_columns = match column_indexes(
-                &query.timestamp_columns,
-                &names.iter().map(|name| &**name).collect::<Vec<_>>(),
-            ) {
-                Ok(timestamp_columns) => timestamp_columns,
-                Err(error) => return drop(describe.send(Err(error))),
-            };
-
-            let fields = columns.iter().zip(&kinds).map(|(column, kind)| {
-                let schema = kind.schema(&query.reading);
-
-                // A NOT NULL column is optional nevertheless if a date such as 0000-00-00 in it is read as null.
-                let required = column.flags().contains(ColumnFlags::NOT_NULL_FLAG)
-                    && !(zero_dates == ZeroDates::ConvertToNull
-                        && matches!(kind, ColumnType::Date | ColumnType::Timestamp));
-                (column.name_str().into_owned(), if required { schema } else { schema.optional() })
-            });
-            let mut schema = Schema::structure(fields);
-            schema.name.clone_from(&query.name);
-            if describe.send(Ok(schema.into())).is_err() {
-                return;
-            }
-
-            let result = loop {
-                let row = match rows.next().await {
-                    Ok(Some(row)) => row.unwrap().into_iter().zip(&kinds).map(as_text).collect::<Vec<_>>(),
-                    Ok(None) => break Ok(()),
-                    Err(error) => break Err(failed(&what, &error)),
+            // The result set borrows the connection, so both move to the task that reads the rows.
+            tokio::spawn(async move {
+                let mut rows = match conn.exec_iter(query.sql.as_str(), ()).await {
+                    Ok(rows) => rows,
+                    Err(error) => return drop(describe.send(Err(failed(&what, &error)))),
                 };
-                let full = sender.add(read_row(
-                    &row,
-                    &columns,
-                    &kinds,
-                    &timestamp_columns,
-                    &query,
-                    session_zone,
-                    zero_dates,
-                ));
-                if let Some(full) = full
-                    && !sender.send(full).await
-                {
+
+                let columns = rows.columns().unwrap_or_default();
+                let kinds: Vec<_> =
+                    columns.iter().map(|column| column_type(column, years_are_dates)).collect();
+                let names = columns.iter().map(mysql_async::Column::name_str).collect::<Vec<_>>();
+                let timestamp_columns = match column_indexes(
+                    &query.timestamp_columns,
+                    &names.iter().map(|name| &**name).collect::<Vec<_>>(),
+                ) {
+                    Ok(timestamp_columns) => timestamp_columns,
+                    Err(error) => return drop(describe.send(Err(error))),
+                };
+
+                let fields = columns.iter().zip(&kinds).map(|(column, kind)| {
+                    let schema = kind.schema(&query.reading);
+
+                    // A NOT NULL column is optional nevertheless if a date such as 0000-00-00 in it is read as null.
+                    let required = column.flags().contains(ColumnFlags::NOT_NULL_FLAG)
+                        && !(zero_dates == ZeroDates::ConvertToNull
+                            && matches!(kind, ColumnType::Date | ColumnType::Timestamp));
+                    (column.name_str().into_owned(), if required { schema } else { schema.optional() })
+                });
+                let mut schema = Schema::structure(fields);
+                schema.name.clone_from(&query.name);
+                if describe.send(Ok(schema.into())).is_err() {
                     return;
                 }
-            };
-            sender.finish(result).await;
-        });
 
-        let schema = described.await.map_err(|_| Error::fatal("the connection is gone"))??;
-        Ok(Rows { schema, batches })
+                let result = loop {
+                    let row = match rows.next().await {
+                        Ok(Some(row)) => {
+                            row.unwrap().into_iter().zip(&kinds).map(as_text).collect::<Vec<_>>()
+                        }
+                        Ok(None) => break Ok(()),
+                        Err(error) => break Err(failed(&what, &error)),
+                    };
+                    let full = sender.add(read_row(
+                        &row,
+                        &columns,
+                        &kinds,
+                        &timestamp_columns,
+                        &query,
+                        session_zone,
+                        zero_dates,
+                    ));
+                    if let Some(full) = full
+                        && !sender.send(full).await
+                    {
+                        return;
+                    }
+                };
+                sender.finish(result).await;
+            });
+
+            let schema = described.await.map_err(|_| Error::fatal("the connection is gone"))??;
+            Ok(Rows { schema, batches })
+        })
     }
 
-    async fn execute(&mut self, sql: &str) -> Result<()> {
-        self.conn.lock().await.query_drop(sql).await.map_err(|error| failed(&format!("run {sql}"), &error))
+    fn execute<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.conn
+                .lock()
+                .await
+                .query_drop(sql)
+                .await
+                .map_err(|error| failed(&format!("run {sql}"), &error))
+        })
     }
 
-    async fn compares_in_utc(&mut self, query: &str, names: &[String]) -> Result<bool> {
-        if self.session_zone == self.zone || names.is_empty() {
-            return Ok(false);
-        }
+    fn compares_in_utc<'a>(&'a mut self, query: &'a str, names: &'a [String]) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            if self.session_zone == self.zone || names.is_empty() {
+                return Ok(false);
+            }
 
-        let statement = self
-            .conn
-            .lock()
-            .await
-            .prep(query)
-            .await
-            .map_err(|error| failed(&format!("run {query}"), &error))?;
+            let statement = self
+                .conn
+                .lock()
+                .await
+                .prep(query)
+                .await
+                .map_err(|error| failed(&format!("run {query}"), &error))?;
 
-        let columns = statement.columns();
-        let named = columns
-            .iter()
-            .filter(|column| names.iter().any(|name| name.eq_ignore_ascii_case(&column.name_str())));
-        match named.filter(|column| is_instant(column)).count() {
-            0 => Ok(false),
-            count if count == names.len() => Ok(true),
-            _ => Err(Error::config(
-                "timestamp.column.name mixes TIMESTAMP and DATETIME: load the server's time zone tables",
-            )),
-        }
+            let columns = statement.columns();
+            let named = columns
+                .iter()
+                .filter(|column| names.iter().any(|name| name.eq_ignore_ascii_case(&column.name_str())));
+            match named.filter(|column| is_instant(column)).count() {
+                0 => Ok(false),
+                count if count == names.len() => Ok(true),
+                _ => Err(Error::config(
+                    "timestamp.column.name mixes TIMESTAMP and DATETIME: load the server's time zone tables",
+                )),
+            }
+        })
     }
 
-    async fn write(&mut self, changes: &[Changes], task: &SinkTaskContext) -> Result<()> {
-        let mut conn = self.conn.lock().await;
-        let failed = |error: mysql_async::Error| failed("write rows", &error);
-        let formatter = SqlFormatter { dialect: Dialect::MySql, quoted: true, zone: self.zone };
-        // A transaction that is dropped before its commit is rolled back.
-        let mut transaction = conn.start_transaction(TxOpts::default()).await.map_err(failed)?;
-        for change in changes {
-            let written = write_table(&mut transaction, change, &formatter, self.session_zone).await;
-            written.map_err(|error| failed(error).within(&change.table))?;
-        }
-        task.check_lease()?;
-        transaction.commit().await.map_err(failed)
+    fn write<'a>(
+        &'a mut self,
+        changes: &'a [Changes],
+        task: &'a SinkTaskContext,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let mut conn = self.conn.lock().await;
+            let failed = |error: mysql_async::Error| failed("write rows", &error);
+            let formatter = SqlFormatter { dialect: Dialect::MySql, quoted: true, zone: self.zone };
+            // A transaction that is dropped before its commit is rolled back.
+            let mut transaction = conn.start_transaction(TxOpts::default()).await.map_err(failed)?;
+            for change in changes {
+                let written = write_table(&mut transaction, change, &formatter, self.session_zone).await;
+                written.map_err(|error| failed(error).within(&change.table))?;
+            }
+            task.check_lease()?;
+            transaction.commit().await.map_err(failed)
+        })
     }
 }
 

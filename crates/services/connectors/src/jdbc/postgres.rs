@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use connect::{Result, Schema, SinkTaskContext, Value, async_trait};
+use connect::{Result, Schema, SinkTaskContext, Value};
 use tokio_postgres::types::{Format, IsNull, Kind, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, SimpleQueryMessage, Statement};
 
@@ -14,6 +14,7 @@ use super::database::{
 };
 use super::dialect::{Dialect, SqlFormatter};
 use super::types::{ColumnType, ReadOptions};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::jdbc_url::Address;
 use crate::common::jdbc_url::Login;
 use crate::common::postgres::{failed, numeric_limits, open};
@@ -74,160 +75,182 @@ fn column_type(kind: &Type, modifier: i32) -> ColumnType {
     }
 }
 
-#[async_trait]
 impl Database for PostgreSql {
     fn dialect(&self) -> Dialect {
         Dialect::PostgreSql
     }
 
-    async fn tables(&mut self) -> Result<Vec<(TableId, String)>> {
-        let sql = "SELECT current_database()::text, n.nspname::text, c.relname::text, c.relkind::text \
-                   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-                   WHERE c.relkind IN ('r','p','v','m','f') AND NOT c.relispartition \
-                   AND n.nspname NOT IN ('information_schema') AND n.nspname !~ '^pg_' ORDER BY 2, 3";
-        let rows = self.client.query(sql, &[]).await.map_err(|error| failed("list the tables", &error))?;
-        let table = |row: tokio_postgres::Row| {
-            let kind: String = row.get(3);
-            let kind = match kind.as_str() {
-                "v" => "VIEW",
-                "m" => "MATERIALIZED VIEW",
-                "f" => "FOREIGN TABLE",
-                _ => "TABLE",
+    fn tables(&mut self) -> BoxFuture<'_, Result<Vec<(TableId, String)>>> {
+        Box::pin(async move {
+            let sql = "SELECT current_database()::text, n.nspname::text, c.relname::text, c.relkind::text \
+                       FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
+                       WHERE c.relkind IN ('r','p','v','m','f') AND NOT c.relispartition \
+                       AND n.nspname NOT IN ('information_schema') AND n.nspname !~ '^pg_' ORDER BY 2, 3";
+            let rows =
+                self.client.query(sql, &[]).await.map_err(|error| failed("list the tables", &error))?;
+            let table = |row: tokio_postgres::Row| {
+                let kind: String = row.get(3);
+                let kind = match kind.as_str() {
+                    "v" => "VIEW",
+                    "m" => "MATERIALIZED VIEW",
+                    "f" => "FOREIGN TABLE",
+                    _ => "TABLE",
+                };
+                (TableId { catalog: row.get(0), schema: row.get(1), name: row.get(2) }, kind.to_owned())
             };
-            (TableId { catalog: row.get(0), schema: row.get(1), name: row.get(2) }, kind.to_owned())
-        };
-        Ok(rows.into_iter().map(table).collect())
+            Ok(rows.into_iter().map(table).collect())
+        })
     }
 
-    async fn table_identity(&mut self, table: &TableId) -> Result<Option<String>> {
-        let sql = "SELECT d.oid || '.' || c.oid FROM pg_class c, pg_database d WHERE c.oid = to_regclass($1) AND c.relkind IN ('r', 'p') AND d.datname = current_database()";
-        let name = SqlFormatter { dialect: Dialect::PostgreSql, quoted: true, zone: self.zone }.table(table);
-        let row = self.client.query_opt(sql, &[&name]).await;
-        Ok(row.map_err(|error| failed(&format!("identify {name}"), &error))?.map(|row| row.get(0)))
+    fn table_identity<'a>(&'a mut self, table: &'a TableId) -> BoxFuture<'a, Result<Option<String>>> {
+        Box::pin(async move {
+            let sql = "SELECT d.oid || '.' || c.oid FROM pg_class c, pg_database d WHERE c.oid = to_regclass($1) AND c.relkind IN ('r', 'p') AND d.datname = current_database()";
+            let name =
+                SqlFormatter { dialect: Dialect::PostgreSql, quoted: true, zone: self.zone }.table(table);
+            let row = self.client.query_opt(sql, &[&name]).await;
+            Ok(row.map_err(|error| failed(&format!("identify {name}"), &error))?.map(|row| row.get(0)))
+        })
     }
 
-    async fn columns(&mut self, table: &TableId) -> Result<Vec<TableColumn>> {
-        let sql = "SELECT a.attname::text, \
-                   format_type(a.atttypid, CASE WHEN a.atttypid = 'numeric'::regtype THEN a.atttypmod ELSE -1 END), NOT a.attnotnull, \
-                   COALESCE(a.attnum = ANY(i.indkey), false), \
-                   a.attidentity <> '' OR COALESCE(pg_get_expr(d.adbin, d.adrelid) LIKE 'nextval(%', false) \
-                   FROM pg_attribute a LEFT JOIN pg_index i ON i.indrelid = a.attrelid AND i.indisprimary \
-                   LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum \
-                   WHERE a.attrelid = to_regclass($1) AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum";
-        let name = SqlFormatter { dialect: Dialect::PostgreSql, quoted: true, zone: self.zone }.table(table);
-        let rows = self.client.query(sql, &[&name]).await;
-        let rows = rows.map_err(|error| failed(&format!("read the columns of {name}"), &error))?;
-        let column = |row: tokio_postgres::Row| TableColumn {
-            name: row.get(0),
-            kind: row.get(1),
-            nullable: row.get(2),
-            key: row.get(3),
-            is_auto_increment: row.get(4),
-        };
-        Ok(rows.into_iter().map(column).collect())
+    fn columns<'a>(&'a mut self, table: &'a TableId) -> BoxFuture<'a, Result<Vec<TableColumn>>> {
+        Box::pin(async move {
+            let sql = "SELECT a.attname::text, \
+                       format_type(a.atttypid, CASE WHEN a.atttypid = 'numeric'::regtype THEN a.atttypmod ELSE -1 END), NOT a.attnotnull, \
+                       COALESCE(a.attnum = ANY(i.indkey), false), \
+                       a.attidentity <> '' OR COALESCE(pg_get_expr(d.adbin, d.adrelid) LIKE 'nextval(%', false) \
+                       FROM pg_attribute a LEFT JOIN pg_index i ON i.indrelid = a.attrelid AND i.indisprimary \
+                       LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum \
+                       WHERE a.attrelid = to_regclass($1) AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum";
+            let name =
+                SqlFormatter { dialect: Dialect::PostgreSql, quoted: true, zone: self.zone }.table(table);
+            let rows = self.client.query(sql, &[&name]).await;
+            let rows = rows.map_err(|error| failed(&format!("read the columns of {name}"), &error))?;
+            let column = |row: tokio_postgres::Row| TableColumn {
+                name: row.get(0),
+                kind: row.get(1),
+                nullable: row.get(2),
+                key: row.get(3),
+                is_auto_increment: row.get(4),
+            };
+            Ok(rows.into_iter().map(column).collect())
+        })
     }
 
-    async fn now(&mut self) -> Result<i64> {
-        let row = self
-            .client
-            .query_one("SELECT (extract(epoch from clock_timestamp()) * 1000000)::int8", &[])
-            .await;
-        Ok(row.map_err(|error| failed("read the current time", &error))?.get(0))
+    fn now(&mut self) -> BoxFuture<'_, Result<i64>> {
+        Box::pin(async move {
+            let row = self
+                .client
+                .query_one("SELECT (extract(epoch from clock_timestamp()) * 1000000)::int8", &[])
+                .await;
+            Ok(row.map_err(|error| failed("read the current time", &error))?.get(0))
+        })
     }
 
     /// Starts a query, and returns its schema with a channel of batches of rows. The statement is prepared only to
     /// learn its columns. `query.name` is the table's name, or `None` for a custom query.
-    async fn select(&mut self, query: Query) -> Result<Rows> {
-        let what = format!("run {}", query.sql);
-        let described = self.client.prepare(&query.sql).await.map_err(|error| failed(&what, &error))?;
-        let required = self.required(&described).await.map_err(|error| failed(&what, &error))?;
+    fn select(&mut self, query: Query) -> BoxFuture<'_, Result<Rows>> {
+        Box::pin(async move {
+            let what = format!("run {}", query.sql);
+            let described = self.client.prepare(&query.sql).await.map_err(|error| failed(&what, &error))?;
+            let required = self.required(&described).await.map_err(|error| failed(&what, &error))?;
 
-        // Outer joins and grouping sets produce nulls in NOT NULL columns, and the server does not say in which. So
-        // all columns of a custom query are optional if it has one of their keywords.
-        let sql = query.sql.to_ascii_lowercase();
-        let adds_nulls = query.name.is_none()
-            && sql
-                .split(|character: char| !character.is_alphanumeric() && character != '_')
-                .any(|word| ["left", "right", "full", "rollup", "cube", "grouping"].contains(&word));
+            // Outer joins and grouping sets produce nulls in NOT NULL columns, and the server does not say in which. So
+            // all columns of a custom query are optional if it has one of their keywords.
+            let sql = query.sql.to_ascii_lowercase();
+            let adds_nulls = query.name.is_none()
+                && sql
+                    .split(|character: char| !character.is_alphanumeric() && character != '_')
+                    .any(|word| ["left", "right", "full", "rollup", "cube", "grouping"].contains(&word));
 
-        let columns: Vec<_> = described
-            .columns()
-            .iter()
-            .map(|column| column_type(column.type_(), column.type_modifier()))
-            .collect();
-        let fields =
-            described.columns().iter().zip(&columns).zip(required).map(|((column, kind), required)| {
-                let schema = kind.schema(&query.reading);
-                (column.name(), if required && !adds_nulls { schema } else { schema.optional() })
-            });
-        let mut schema = Schema::structure(fields);
-        schema.name = query.name.clone();
-        let names: Vec<_> = described.columns().iter().map(tokio_postgres::Column::name).collect();
-        let timestamp_columns = column_indexes(&query.timestamp_columns, &names)?;
+            let columns: Vec<_> = described
+                .columns()
+                .iter()
+                .map(|column| column_type(column.type_(), column.type_modifier()))
+                .collect();
+            let fields =
+                described.columns().iter().zip(&columns).zip(required).map(|((column, kind), required)| {
+                    let schema = kind.schema(&query.reading);
+                    (column.name(), if required && !adds_nulls { schema } else { schema.optional() })
+                });
+            let mut schema = Schema::structure(fields);
+            schema.name = query.name.clone();
+            let names: Vec<_> = described.columns().iter().map(tokio_postgres::Column::name).collect();
+            let timestamp_columns = column_indexes(&query.timestamp_columns, &names)?;
 
-        // The simple query protocol returns every value as text, whereas the prepared statement would return binary
-        // formats.
-        let rows = self.client.simple_query_raw(&query.sql).await.map_err(|error| failed(&what, &error))?;
-        let (mut sender, batches) = RowSender::new(query.batch);
-        tokio::spawn(async move {
-            let mut rows = std::pin::pin!(rows);
-            let result = loop {
-                let message =
-                    std::future::poll_fn(|context| futures_core::Stream::poll_next(rows.as_mut(), context));
-                let row = match message.await {
-                    Some(Ok(SimpleQueryMessage::Row(row))) => row,
-                    Some(Ok(_)) => continue,
-                    Some(Err(error)) => break Err(failed(&what, &error)),
-                    None => break Ok(()),
+            // The simple query protocol returns every value as text, whereas the prepared statement would return binary
+            // formats.
+            let rows =
+                self.client.simple_query_raw(&query.sql).await.map_err(|error| failed(&what, &error))?;
+            let (mut sender, batches) = RowSender::new(query.batch);
+            tokio::spawn(async move {
+                let mut rows = std::pin::pin!(rows);
+                let result = loop {
+                    let message = std::future::poll_fn(|context| {
+                        futures_core::Stream::poll_next(rows.as_mut(), context)
+                    });
+                    let row = match message.await {
+                        Some(Ok(SimpleQueryMessage::Row(row))) => row,
+                        Some(Ok(_)) => continue,
+                        Some(Err(error)) => break Err(failed(&what, &error)),
+                        None => break Ok(()),
+                    };
+                    let texts = (0..row.len()).map(|index| row.get(index));
+
+                    // `add` returns a batch once it is full, and `send` returns false if the receiver is gone.
+                    let full = sender.add(read_row(texts, &columns, &timestamp_columns, &query.reading));
+                    if let Some(full) = full
+                        && !sender.send(full).await
+                    {
+                        return;
+                    }
                 };
-                let texts = (0..row.len()).map(|index| row.get(index));
+                sender.finish(result).await;
+            });
+            Ok(Rows { schema: schema.into(), batches })
+        })
+    }
 
-                // `add` returns a batch once it is full, and `send` returns false if the receiver is gone.
-                let full = sender.add(read_row(texts, &columns, &timestamp_columns, &query.reading));
-                if let Some(full) = full
-                    && !sender.send(full).await
-                {
-                    return;
+    fn execute<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.statements.clear();
+            self.client.batch_execute(sql).await.map_err(|error| failed(&format!("run {sql}"), &error))
+        })
+    }
+
+    fn write<'a>(
+        &'a mut self,
+        changes: &'a [Changes],
+        task: &'a SinkTaskContext,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let failed = |error: tokio_postgres::Error| failed("write rows", &error);
+            // A single statement needs no explicit transaction.
+            let parts = changes
+                .iter()
+                .map(|change| usize::from(!change.deletes.is_empty()) + usize::from(!change.rows.is_empty()));
+            let needs_transaction = parts.sum::<usize>() > 1;
+            if needs_transaction {
+                self.client.batch_execute("BEGIN").await.map_err(failed)?;
+            }
+
+            for change in changes {
+                if let Err(error) = self.write_table(change, task).await {
+                    if needs_transaction {
+                        let _ = self.client.batch_execute("ROLLBACK").await;
+                    }
+                    return Err(error.within(&change.table));
                 }
-            };
-            sender.finish(result).await;
-        });
-        Ok(Rows { schema: schema.into(), batches })
-    }
+            }
 
-    async fn execute(&mut self, sql: &str) -> Result<()> {
-        self.statements.clear();
-        self.client.batch_execute(sql).await.map_err(|error| failed(&format!("run {sql}"), &error))
-    }
-
-    async fn write(&mut self, changes: &[Changes], task: &SinkTaskContext) -> Result<()> {
-        let failed = |error: tokio_postgres::Error| failed("write rows", &error);
-        // A single statement needs no explicit transaction.
-        let parts = changes
-            .iter()
-            .map(|change| usize::from(!change.deletes.is_empty()) + usize::from(!change.rows.is_empty()));
-        let needs_transaction = parts.sum::<usize>() > 1;
-        if needs_transaction {
-            self.client.batch_execute("BEGIN").await.map_err(failed)?;
-        }
-
-        for change in changes {
-            if let Err(error) = self.write_table(change, task).await {
-                if needs_transaction {
+            if needs_transaction {
+                if let Err(error) = task.check_lease() {
                     let _ = self.client.batch_execute("ROLLBACK").await;
+                    return Err(error);
                 }
-                return Err(error.within(&change.table));
+                self.client.batch_execute("COMMIT").await.map_err(failed)?;
             }
-        }
-
-        if needs_transaction {
-            if let Err(error) = task.check_lease() {
-                let _ = self.client.batch_execute("ROLLBACK").await;
-                return Err(error);
-            }
-            self.client.batch_execute("COMMIT").await.map_err(failed)?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }
 

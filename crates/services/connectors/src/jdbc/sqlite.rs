@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use base::sync::Mutex;
-use connect::{Error, Result, Schema, SinkTaskContext, Value, async_trait, path_policy};
+use connect::{Error, Result, Schema, SinkTaskContext, Value, path_policy};
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::limits::Limit;
 use rusqlite::types::{Value as Sql, ValueRef};
@@ -17,6 +17,7 @@ use super::database::{
 };
 use super::dialect::{Dialect, SQLITE_MICROS, SqlFormatter};
 use super::types::{ColumnType, ReadOptions, timestamp_value};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::jdbc_url::Address;
 use crate::common::sql_datetime::{self, Zone};
 
@@ -121,65 +122,80 @@ fn limits(name: &str) -> Option<(u32, i32)> {
     Some((precision.trim().parse().ok()?, scale.trim().parse().ok()?))
 }
 
-#[async_trait]
 impl Database for Sqlite {
     fn dialect(&self) -> Dialect {
         Dialect::Sqlite
     }
 
-    async fn tables(&mut self) -> Result<Vec<(TableId, String)>> {
-        let failed = |error: rusqlite::Error| failed("list the tables", &error);
-        let connection = self.connection.lock();
-        let sql = "SELECT name, upper(type) FROM sqlite_schema WHERE type IN ('table','view') AND name NOT LIKE 'sqlite_%' ORDER BY 1";
-        let mut statement = connection.prepare(sql).map_err(failed)?;
-        let rows = statement.query_map([], |row| {
-            Ok((TableId { name: row.get(0)?, ..TableId::default() }, row.get::<_, String>(1)?))
-        });
-        rows.map_err(failed)?.collect::<rusqlite::Result<_>>().map_err(failed)
+    fn tables(&mut self) -> BoxFuture<'_, Result<Vec<(TableId, String)>>> {
+        Box::pin(async move {
+            let failed = |error: rusqlite::Error| failed("list the tables", &error);
+            let connection = self.connection.lock();
+            let sql = "SELECT name, upper(type) FROM sqlite_schema WHERE type IN ('table','view') AND name NOT LIKE 'sqlite_%' ORDER BY 1";
+            let mut statement = connection.prepare(sql).map_err(failed)?;
+            let rows = statement.query_map([], |row| {
+                Ok((TableId { name: row.get(0)?, ..TableId::default() }, row.get::<_, String>(1)?))
+            });
+            rows.map_err(failed)?.collect::<rusqlite::Result<_>>().map_err(failed)
+        })
     }
 
-    async fn columns(&mut self, table: &TableId) -> Result<Vec<TableColumn>> {
-        columns(&self.connection.lock(), &table.name)
-            .map_err(|error| failed(&format!("read the columns of {table}"), &error))
+    fn columns<'a>(&'a mut self, table: &'a TableId) -> BoxFuture<'a, Result<Vec<TableColumn>>> {
+        Box::pin(async move {
+            columns(&self.connection.lock(), &table.name)
+                .map_err(|error| failed(&format!("read the columns of {table}"), &error))
+        })
     }
 
     /// Returns the database's path, because a SQLite table has no id.
-    async fn table_identity(&mut self, _table: &TableId) -> Result<Option<String>> {
-        Ok(self.path.clone())
+    fn table_identity<'a>(&'a mut self, _table: &'a TableId) -> BoxFuture<'a, Result<Option<String>>> {
+        Box::pin(async move { Ok(self.path.clone()) })
     }
 
-    async fn now(&mut self) -> Result<i64> {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        // The time is rounded down to a millisecond, because rows may still be written with the current one.
-        Ok(i64::try_from(now.as_millis() * 1000).unwrap_or(i64::MAX))
+    fn now(&mut self) -> BoxFuture<'_, Result<i64>> {
+        Box::pin(async move {
+            let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+            // The time is rounded down to a millisecond, because rows may still be written with the current one.
+            Ok(i64::try_from(now.as_millis() * 1000).unwrap_or(i64::MAX))
+        })
     }
 
-    async fn select(&mut self, query: Query) -> Result<Rows> {
-        let connection = self.connection.clone();
-        let (sender, batches) = RowSender::new(query.batch);
-        let (describe, described) = tokio::sync::oneshot::channel();
-        tokio::task::spawn_blocking(move || read(&connection.lock(), &query, sender, describe));
-        let schema = described.await.map_err(|_| Error::fatal("the reader is gone"))??;
-        Ok(Rows { schema, batches })
+    fn select(&mut self, query: Query) -> BoxFuture<'_, Result<Rows>> {
+        Box::pin(async move {
+            let connection = self.connection.clone();
+            let (sender, batches) = RowSender::new(query.batch);
+            let (describe, described) = tokio::sync::oneshot::channel();
+            tokio::task::spawn_blocking(move || read(&connection.lock(), &query, sender, describe));
+            let schema = described.await.map_err(|_| Error::fatal("the reader is gone"))??;
+            Ok(Rows { schema, batches })
+        })
     }
 
-    async fn execute(&mut self, sql: &str) -> Result<()> {
-        self.connection.lock().execute_batch(sql).map_err(|error| failed(&format!("run {sql}"), &error))
+    fn execute<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.connection.lock().execute_batch(sql).map_err(|error| failed(&format!("run {sql}"), &error))
+        })
     }
 
-    async fn write(&mut self, changes: &[Changes], task: &SinkTaskContext) -> Result<()> {
-        let failed = |error: rusqlite::Error| failed("write rows", &error);
-        changes.iter().try_for_each(check_digits)?;
-        let formatter = SqlFormatter { dialect: Dialect::Sqlite, quoted: true, zone: self.zone };
-        let mut connection = self.connection.lock();
-        // A transaction that is dropped before its commit is rolled back.
-        let transaction = connection.transaction().map_err(failed)?;
-        for change in changes {
-            write_table(&transaction, change, &formatter)
-                .map_err(|error| failed(error).within(&change.table))?;
-        }
-        task.check_lease()?;
-        transaction.commit().map_err(failed)
+    fn write<'a>(
+        &'a mut self,
+        changes: &'a [Changes],
+        task: &'a SinkTaskContext,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let failed = |error: rusqlite::Error| failed("write rows", &error);
+            changes.iter().try_for_each(check_digits)?;
+            let formatter = SqlFormatter { dialect: Dialect::Sqlite, quoted: true, zone: self.zone };
+            let mut connection = self.connection.lock();
+            // A transaction that is dropped before its commit is rolled back.
+            let transaction = connection.transaction().map_err(failed)?;
+            for change in changes {
+                write_table(&transaction, change, &formatter)
+                    .map_err(|error| failed(error).within(&change.table))?;
+            }
+            task.check_lease()?;
+            transaction.commit().map_err(failed)
+        })
     }
 }
 

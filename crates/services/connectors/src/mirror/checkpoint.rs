@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::offset_syncs::{self, SyncReader};
 use super::replication_policy::{Policy, excluded, patterns};
 use super::{admin, create_compacted, interval, key, prefixed};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::client_options::apply;
 
 const KEYS: &[ConfigKey] = &[
@@ -157,13 +158,16 @@ impl Connector for Checkpoints {
     }
 }
 
+/// A consumer group and a mirrored partition.
+type GroupPartition = (String, TopicPartition);
+
 #[derive(Default)]
 struct CheckpointTask {
     checkpointer: Option<Checkpointer>,
     /// For checkpoints and for syncs, if enabled: the interval, and when the next is due.
     schedules: [Option<(Duration, Instant)>; 2],
     /// The last checkpoint of each group and mirrored partition.
-    emitted: HashMap<(String, TopicPartition), Checkpoint>,
+    emitted: HashMap<GroupPartition, Checkpoint>,
 }
 
 /// The clients and the rules with which the task translates group offsets.
@@ -233,43 +237,53 @@ impl SourceTask for CheckpointTask {
 
 impl Checkpointer {
     /// Translates the offsets of each group. With `syncs`, it also commits them.
-    async fn translate_groups(&mut self, syncs: bool) -> Result<Vec<((String, TopicPartition), Checkpoint)>> {
-        let any = |list: &[Regex], name: &str| list.iter().any(|pattern| pattern.is_match(name));
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn translate_groups(&mut self, syncs: bool) -> BoxFuture<'_, Result<Vec<(GroupPartition, Checkpoint)>>> {
+        Box::pin(async move {
+            let any = |list: &[Regex], name: &str| list.iter().any(|pattern| pattern.is_match(name));
 
-        // The empty lists filter by neither state nor type.
-        let target_groups = self.target.list_groups(&[], &[]).await?;
-        let has_members = |group: &str| {
-            let known = target_groups.iter().find(|listed| listed.group_id == group);
-            known.is_some_and(|listed| {
-                !matches!(listed.state, Some(GroupState::Empty | GroupState::Dead) | None)
-            })
-        };
+            // The empty lists filter by neither state nor type.
+            let target_groups = self.target.list_groups(&[], &[]).await?;
+            let has_members = |group: &str| {
+                let known = target_groups.iter().find(|listed| listed.group_id == group);
+                known.is_some_and(|listed| {
+                    !matches!(listed.state, Some(GroupState::Empty | GroupState::Dead) | None)
+                })
+            };
 
-        let groups = self.source.list_consumer_groups(&[], &[]).await?;
-        let names = groups.into_iter().map(|group| group.group_id);
-        let followed: Vec<_> =
-            names.filter(|name| any(&self.groups, name) && !any(&self.excluded_groups, name)).collect();
-        if followed.is_empty() {
-            return Ok(Vec::new());
-        }
+            let groups = self.source.list_consumer_groups(&[], &[]).await?;
+            let names = groups.into_iter().map(|group| group.group_id);
+            let followed: Vec<_> =
+                names.filter(|name| any(&self.groups, name) && !any(&self.excluded_groups, name)).collect();
+            if followed.is_empty() {
+                return Ok(Vec::new());
+            }
 
-        let partitions = self.mirrored_partitions().await?;
-        let mut all = Vec::new();
-        if partitions.is_empty() {
-            return Ok(all);
-        }
+            let partitions = self.mirrored_partitions().await?;
+            let mut all = Vec::new();
+            if partitions.is_empty() {
+                return Ok(all);
+            }
 
-        // The offset syncs map source offsets to those of the copies. A lasting error in reading them only gives a
-        // warning.
-        self.syncs.catch_up().await.or_else(|error| offset_syncs::tolerate(error, self.config.warnings()))?;
-        for group in followed {
-            // Offsets are committed only for a group without members on the target, because the broker refuses an
-            // outside commit for an active group.
-            let checkpoints = self.translate_group(&group, &partitions, syncs && !has_members(&group)).await;
-            let checkpoints = checkpoints.map_err(|error| error.within(format!("group {group}")))?;
-            all.extend(checkpoints.into_iter().map(|(copy, checkpoint)| ((group.clone(), copy), checkpoint)));
-        }
-        Ok(all)
+            // The offset syncs map source offsets to those of the copies. A lasting error in reading them only gives a
+            // warning.
+            self.syncs
+                .catch_up()
+                .await
+                .or_else(|error| offset_syncs::tolerate(error, self.config.warnings()))?;
+            for group in followed {
+                // Offsets are committed only for a group without members on the target, because the broker refuses an
+                // outside commit for an active group.
+                let checkpoints =
+                    self.translate_group(&group, &partitions, syncs && !has_members(&group)).await;
+                let checkpoints = checkpoints.map_err(|error| error.within(format!("group {group}")))?;
+                all.extend(
+                    checkpoints.into_iter().map(|(copy, checkpoint)| ((group.clone(), copy), checkpoint)),
+                );
+            }
+            Ok(all)
+        })
     }
 
     /// Returns the source partitions of the topics that have a copy on the target.

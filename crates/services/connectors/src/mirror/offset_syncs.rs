@@ -13,6 +13,7 @@ use connect::{Config, Error, Result, TopicIdentity, Warnings};
 
 use super::offset_translation::{OffsetMapping, Run};
 use super::{create_compacted, prefixed};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::client_options::apply;
 
 const RUNS: &str = "ottla.runs";
@@ -88,9 +89,12 @@ fn location(config: &Config) -> (&'static str, String) {
     )
 }
 
-pub(super) async fn create_topic(config: &Config) -> Result<()> {
-    let (cluster, topic) = location(config);
-    create_compacted(config, cluster, &topic, "offset-syncs.topic.replication.factor").await
+/// Boxed to compile faster: see [`BoxFuture`].
+pub(super) fn create_topic(config: &Config) -> BoxFuture<'_, Result<()>> {
+    Box::pin(async move {
+        let (cluster, topic) = location(config);
+        create_compacted(config, cluster, &topic, "offset-syncs.topic.replication.factor").await
+    })
 }
 
 /// Turns a lasting error, such as a missing permission, into a warning. Without syncs, groups repeat records but miss none.
@@ -115,18 +119,21 @@ pub(super) struct SyncReader {
 }
 
 impl SyncReader {
-    pub(super) async fn open(config: &Config) -> Result<Self> {
-        let (cluster, topic) = location(config);
-        let mut options = client::Secured::from(ConsumerOptions::new(""));
-        apply(config, &[cluster], |name, value| options.set(name, value))?;
-        options.set("allow.auto.create.topics", "false")?;
-        options.group.group_id = None;
+    /// Boxed to compile faster: see [`BoxFuture`].
+    pub(super) fn open(config: &Config) -> BoxFuture<'_, Result<Self>> {
+        Box::pin(async move {
+            let (cluster, topic) = location(config);
+            let mut options = client::Secured::from(ConsumerOptions::new(""));
+            apply(config, &[cluster], |name, value| options.set(name, value))?;
+            options.set("allow.auto.create.topics", "false")?;
+            options.group.group_id = None;
 
-        let mut consumer =
-            options.map(|options| options.auto_offset_reset(AutoOffsetReset::Earliest)).build().await?;
-        let partition = TopicPartition::new(topic, 0);
-        consumer.assign([partition.clone()])?;
-        Ok(Self { consumer, partition, syncs: HashMap::new() })
+            let mut consumer =
+                options.map(|options| options.auto_offset_reset(AutoOffsetReset::Earliest)).build().await?;
+            let partition = TopicPartition::new(topic, 0);
+            consumer.assign([partition.clone()])?;
+            Ok(Self { consumer, partition, syncs: HashMap::new() })
+        })
     }
 
     pub(super) async fn catch_up(&mut self) -> Result<()> {

@@ -14,6 +14,7 @@ use connect::{Connector, ConnectorContext, Error, OffsetChanges, Plugin, Result,
 use super::replication_policy::{Policy, excluded};
 use super::source_task::{CLUSTER, MirrorTask, OFFSET, PARTITION, TOPIC};
 use super::{admin, interval, key, offset_syncs};
+use crate::common::boxed_future::BoxFuture;
 
 const KEYS: &[ConfigKey] = &[
     super::KEYS[0],
@@ -60,98 +61,106 @@ struct MirrorSource {
 }
 
 /// Returns the topics to copy, with their partition counts.
-async fn topics(source: &Admin, policy: &Policy) -> Result<BTreeMap<Arc<str>, i32>> {
-    let names: Vec<_> =
-        source.list_topics(false).await?.into_iter().filter(|topic| policy.takes(topic)).collect();
-    let mut topics = BTreeMap::new();
-    for (name, described) in names.iter().zip(source.describe_topics(&names).await?) {
-        let count = i32::try_from(described?.partitions.len()).unwrap_or(i32::MAX);
-        topics.insert(name.clone(), count);
-    }
-    Ok(topics)
+///
+/// Boxed to compile faster: see [`BoxFuture`].
+fn topics<'a>(source: &'a Admin, policy: &'a Policy) -> BoxFuture<'a, Result<BTreeMap<Arc<str>, i32>>> {
+    Box::pin(async move {
+        let names: Vec<_> =
+            source.list_topics(false).await?.into_iter().filter(|topic| policy.takes(topic)).collect();
+        let mut topics = BTreeMap::new();
+        for (name, described) in names.iter().zip(source.describe_topics(&names).await?) {
+            let count = i32::try_from(described?.partitions.len()).unwrap_or(i32::MAX);
+            topics.insert(name.clone(), count);
+        }
+        Ok(topics)
+    })
 }
 
 /// Creates missing remote topics, adds missing partitions, and syncs topic configs. `topics` has the partition count
 /// of each source topic. Returns the topics that can be copied.
-async fn sync_topics(
-    config: &Config,
-    source: &Admin,
-    target: &Admin,
-    policy: &Policy,
-    topics: &BTreeMap<Arc<str>, i32>,
-) -> Result<BTreeMap<Arc<str>, i32>> {
-    if config.boolean("sync.topic.acls.enabled") {
-        super::topic_acls::sync(source, target, policy).await?;
-    }
-
-    let excluded = excluded(config, "config.properties")?;
-
-    // `true` includes internal topics.
-    let existing: BTreeSet<_> = target.list_topics(true).await?.into_iter().collect();
-
-    // The default factor is 2, which a cluster of one broker cannot provide. A factor that the user has set is left as
-    // it is.
-    let mut replicas = i16::try_from(config.int("replication.factor")).unwrap_or(i16::MAX);
-    if !config.originals().contains_key("replication.factor")
-        && target.describe_cluster().await?.brokers.len() == 1
-    {
-        replicas = 1;
-    }
-
-    let mut copied = BTreeMap::new();
-    for (topic, partitions) in topics {
-        let synced = async {
-            let copy = policy.copy(topic);
-
-            // `false` leaves out the synonyms. Only settings that were made on the topic itself are copied.
-            let entries = source.describe_config(ResourceType::Topic, topic, false).await?;
-            let wanted = entries.into_iter().filter(|entry| {
-                entry.source == ConfigSource::DynamicTopic
-                    && !excluded.iter().any(|pattern| pattern.is_match(&entry.name))
-            });
-            let wanted: Vec<_> = wanted.filter_map(|entry| Some((entry.name, entry.value?))).collect();
-
-            if !existing.contains(copy.as_str()) {
-                let new = NewTopic::new(&copy).partitions(*partitions).replication_factor(replicas);
-                let new = wanted.into_iter().fold(new, |new, (name, value)| new.config(name, value));
-
-                // `false` creates the topic, instead of only validating the request.
-                for created in target.create_topics(&[new], false).await? {
-                    created.map_err(|error| {
-                        Error::from(error).within(format!("cannot create the topic {copy}"))
-                    })?;
-                }
-                return Ok(());
-            }
-
-            let described = target.describe_topics(&[copy.as_str().into()]).await?;
-            let current_count =
-                described.into_iter().next().transpose()?.map_or(0, |topic| topic.partitions.len());
-            if (current_count as i64) < i64::from(*partitions) {
-                target.create_partitions(&copy, *partitions, &[]).await?;
-            }
-            if config.boolean("sync.topic.configs.enabled") && !wanted.is_empty() {
-                let changes: Vec<_> =
-                    wanted.into_iter().map(|(name, value)| (name, ConfigChange::Set(value))).collect();
-                target.alter_config(ResourceType::Topic, &copy, &changes).await?;
-            }
-            Ok::<_, Error>(())
-        };
-
-        match synced.await {
-            Ok(()) => {
-                copied.insert(topic.clone(), *partitions);
-            }
-
-            // An internal topic with Connect's schemas only accompanies the user's topics, so a lasting failure to
-            // copy it does not stop the others.
-            Err(error) if topic.contains(CONNECT_SCHEMAS_PREFIX) && !error.is_retriable() => {
-                tracing::warn!(%error, "{topic} is not copied, so sinks in this cluster will miss its schemas");
-            }
-            Err(error) => return Err(error),
+///
+/// Boxed to compile faster: see [`BoxFuture`].
+fn sync_topics<'a>(
+    config: &'a Config,
+    source: &'a Admin,
+    target: &'a Admin,
+    policy: &'a Policy,
+    topics: &'a BTreeMap<Arc<str>, i32>,
+) -> BoxFuture<'a, Result<BTreeMap<Arc<str>, i32>>> {
+    Box::pin(async move {
+        if config.boolean("sync.topic.acls.enabled") {
+            super::topic_acls::sync(source, target, policy).await?;
         }
-    }
-    Ok(copied)
+
+        let excluded = excluded(config, "config.properties")?;
+
+        // `true` includes internal topics.
+        let existing: BTreeSet<_> = target.list_topics(true).await?.into_iter().collect();
+
+        // The default factor is 2, which a cluster of one broker cannot provide. A factor that the user has set is left
+        // as it is.
+        let mut replicas = i16::try_from(config.int("replication.factor")).unwrap_or(i16::MAX);
+        if !config.originals().contains_key("replication.factor")
+            && target.describe_cluster().await?.brokers.len() == 1
+        {
+            replicas = 1;
+        }
+
+        let mut copied = BTreeMap::new();
+        for (topic, partitions) in topics {
+            let synced = async {
+                let copy = policy.copy(topic);
+
+                // `false` leaves out the synonyms. Only settings that were made on the topic itself are copied.
+                let entries = source.describe_config(ResourceType::Topic, topic, false).await?;
+                let wanted = entries.into_iter().filter(|entry| {
+                    entry.source == ConfigSource::DynamicTopic
+                        && !excluded.iter().any(|pattern| pattern.is_match(&entry.name))
+                });
+                let wanted: Vec<_> = wanted.filter_map(|entry| Some((entry.name, entry.value?))).collect();
+
+                if !existing.contains(copy.as_str()) {
+                    let new = NewTopic::new(&copy).partitions(*partitions).replication_factor(replicas);
+                    let new = wanted.into_iter().fold(new, |new, (name, value)| new.config(name, value));
+
+                    // `false` creates the topic, instead of only validating the request.
+                    for created in target.create_topics(&[new], false).await? {
+                        created.map_err(|error| {
+                            Error::from(error).within(format!("cannot create the topic {copy}"))
+                        })?;
+                    }
+                    return Ok(());
+                }
+
+                let described = target.describe_topics(&[copy.as_str().into()]).await?;
+                let current_count =
+                    described.into_iter().next().transpose()?.map_or(0, |topic| topic.partitions.len());
+                if (current_count as i64) < i64::from(*partitions) {
+                    target.create_partitions(&copy, *partitions, &[]).await?;
+                }
+                if config.boolean("sync.topic.configs.enabled") && !wanted.is_empty() {
+                    let changes: Vec<_> =
+                        wanted.into_iter().map(|(name, value)| (name, ConfigChange::Set(value))).collect();
+                    target.alter_config(ResourceType::Topic, &copy, &changes).await?;
+                }
+                Ok::<_, Error>(())
+            };
+
+            match synced.await {
+                Ok(()) => {
+                    copied.insert(topic.clone(), *partitions);
+                }
+
+                // An internal topic with Connect's schemas only accompanies the user's topics, so a lasting failure to
+                // copy it does not stop the others.
+                Err(error) if topic.contains(CONNECT_SCHEMAS_PREFIX) && !error.is_retriable() => {
+                    tracing::warn!(%error, "{topic} is not copied, so sinks in this cluster will miss its schemas");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(copied)
+    })
 }
 
 /// Keeps the copies' partitions and configs in sync, until the tasks need other partitions.
@@ -168,15 +177,18 @@ struct TopicWatcher {
 }
 
 impl TopicWatcher {
-    async fn run(self, interval: Duration) {
-        loop {
-            tokio::time::sleep(interval).await;
-            match self.refresh().await {
-                Ok(true) => {}
-                Ok(false) => return self.context.request_task_reconfiguration(),
-                Err(error) => tracing::warn!(%error, "cannot refresh the list of topics"),
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn run(self, interval: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(interval).await;
+                match self.refresh().await {
+                    Ok(true) => {}
+                    Ok(false) => return self.context.request_task_reconfiguration(),
+                    Err(error) => tracing::warn!(%error, "cannot refresh the list of topics"),
+                }
             }
-        }
+        })
     }
 
     /// Syncs the topics, and returns whether the current tasks still have the right partitions.

@@ -16,6 +16,7 @@ use super::admin;
 use super::offset_syncs::{self, OffsetSync, SyncReader, SyncWriter};
 use super::replication_policy::Policy;
 use super::source_epoch::{LastRecord, divergence};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::client_options::apply;
 
 /// The fields of the source partition and offset: `{"cluster": "a", "partition": 0, "topic": "t"}` → `{"offset": 7}`,
@@ -274,15 +275,18 @@ impl MirrorTask {
         )))
     }
 
-    async fn write_syncs(&self) -> Result<()> {
-        let Some((writer, deliveries)) = &self.syncs else { return Ok(()) };
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn write_syncs(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let Some((writer, deliveries)) = &self.syncs else { return Ok(()) };
 
-        let take = |tracked: &mut Tracked| {
-            (std::mem::take(&mut tracked.is_changed) && !tracked.has_regressed)
-                .then(|| (tracked.source.clone(), tracked.sync.clone()))
-        };
-        let changed: Vec<_> = deliveries.0.lock().values_mut().filter_map(take).collect();
-        writer.write(&changed).await.or_else(|error| offset_syncs::tolerate(error, &self.warnings))
+            let take = |tracked: &mut Tracked| {
+                (std::mem::take(&mut tracked.is_changed) && !tracked.has_regressed)
+                    .then(|| (tracked.source.clone(), tracked.sync.clone()))
+            };
+            let changed: Vec<_> = deliveries.0.lock().values_mut().filter_map(take).collect();
+            writer.write(&changed).await.or_else(|error| offset_syncs::tolerate(error, &self.warnings))
+        })
     }
 
     /// Stores the positions after trailing transaction markers, so that their expiry does not look like a loss of records.
@@ -301,6 +305,179 @@ impl MirrorTask {
             }
         }
         Ok(())
+    }
+
+    /// Assigns the partitions to a consumer without a group, and moves each to its stored offset after checking that
+    /// the source is still the same log.
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn assign_and_seek<'a>(
+        &'a mut self,
+        context: SourceTaskContext,
+        config: &'a Config,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (policy, names) = (Policy::of(config)?, assigned(config)?);
+            let mut options =
+                client::Secured::from(ConsumerOptions::new("").auto_offset_reset(AutoOffsetReset::None));
+            options.set("allow.auto.create.topics", "false")?;
+            apply(config, &["source.cluster.", "source.consumer."], |name, value| options.set(name, value))?;
+            options.group.group_id = None;
+
+            // Without a reset policy the task is strict: it fails instead of continuing after the source has lost
+            // records.
+            let is_strict = options.auto_offset_reset == AutoOffsetReset::None;
+
+            let mut consumer = options.build().await?;
+            consumer.assign(names.clone())?;
+            let starts = consumer.beginning_offsets(&names).await?;
+
+            for name in names {
+                let fields = [
+                    (CLUSTER, config.string("source.cluster.alias").into()),
+                    (PARTITION, name.partition.0.into()),
+                    (TOPIC, (*name.topic).into()),
+                ];
+                let source_partition =
+                    Arc::new(OffsetMap::from_iter(fields.map(|(name, value)| (name.to_owned(), value))));
+                let stored = context.offset(&source_partition).unwrap_or_default();
+                let next = stored.get(OFFSET).and_then(|last| last.as_i64()?.checked_add(1));
+                let stored_identity =
+                    stored.get(TOPIC_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
+                let identity = TopicIdentity::fetch(consumer.cluster(), &name.topic).await?;
+
+                // An offset without a topic id does not cover the marker that ends the last copied transaction.
+                let start = starts.get(&name).filter(|_| stored_identity.is_none());
+                match next {
+                    Some(next) if let Some(start) = start => {
+                        consumer.seek(&name, consumer_position::resume_at(&name, next, start.0).into())?
+                    }
+                    Some(next) => consumer.seek(&name, next.into())?,
+                    None if is_strict => consumer.seek_to_beginning(std::slice::from_ref(&name))?,
+                    None => {}
+                }
+
+                // From here on, `next` is `None` for an offset without a topic id, such as one that a user has set. The
+                // task did not store that offset, so it proves nothing about earlier copies.
+                let next = next.filter(|_| stored_identity.is_some());
+                let copy_identity = stored.get(COPY_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
+                let number = |field: &str| stored.get(field)?.as_i64();
+                let epoch = number(RECORD_EPOCH).and_then(|epoch| epoch.try_into().ok());
+                // A user may have lowered the offset, and kept the other fields.
+                let last_record = number(RECORD_OFFSET).filter(|at| Some(*at) < next).zip(epoch);
+                let mirrored = Mirrored {
+                    last_record,
+                    copy_identity,
+                    is_copy_truncated: stored.contains_key(COPY_TRUNCATED),
+                    copy: policy.copy(&name.topic).into(),
+                    source_partition,
+                    identity,
+                    next,
+                };
+
+                // The check fails if the source topic's id is not the stored one.
+                mirrored.check(&name.topic, stored_identity)?;
+
+                // The source may have replaced the last copied record while no task ran.
+                if let Some(last) = last_record
+                    && let Some(end) = divergence(consumer.cluster(), &name, last).await?
+                {
+                    let problem = format!(
+                        "the source {name} was truncated or restored, and has other records from offset {end} on"
+                    );
+                    if is_strict {
+                        return Err(Error::fatal(format!(
+                            "{problem}. To copy them, stop the connector and set its offset to {}",
+                            end - 1
+                        )));
+                    }
+                    config.warnings().warn(&format!("the copy of {name}"), problem);
+                    consumer.seek(&name, end.into())?;
+                }
+                self.partitions.insert(name, mirrored);
+            }
+
+            self.warnings = config.warnings().clone();
+            self.has_reset_policy = !is_strict;
+
+            // The offset syncs tell the checkpoint connector which offset each record has in the copy. A preview copies
+            // nothing, so it writes none.
+            if config.boolean("emit.offset-syncs.enabled") && !context.is_preview() {
+                self.start_syncs(config).await?;
+            }
+
+            self.context = context;
+            self.consumer = Some(consumer);
+            self.poll_timeout = config.millis("consumer.poll.timeout.ms");
+            Ok(())
+        })
+    }
+
+    /// Copies the next records. Once every `SYNC_INTERVAL`, it writes the offset syncs and stores the positions
+    /// instead.
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn copy_next(&mut self) -> BoxFuture<'_, Result<Vec<SourceRecord>>> {
+        Box::pin(async move {
+            self.check_copies()?;
+            // A copy that has lost records is marked in its source offset. The worker drops the offsets of a poll that
+            // fails. So this poll only stores the mark, and the next poll fails in `check_copies`.
+            if self.mark_truncated_copies() {
+                return Ok(Vec::new());
+            }
+
+            if self.synced_at.is_none_or(|time| time.elapsed() >= SYNC_INTERVAL) {
+                self.write_syncs().await?;
+                self.advance_positions().await?;
+                self.synced_at = Some(Instant::now());
+                return Ok(Vec::new());
+            }
+
+            let consumer = self.consumer.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
+            let polled = consumer.poll(self.poll_timeout).await.map_err(|error| match error.code() {
+                Some(client::ErrorCode::OFFSET_OUT_OF_RANGE) => Error::fatal(format!(
+                    "{error}. The source has deleted records that were not copied, or was truncated. To continue without them, set \
+                     source.consumer.auto.offset.reset=earliest"
+                )),
+                _ => error.into(),
+            })?;
+
+            // An empty poll may also mean that the source cannot be reached, which `contact` finds out and reports.
+            if polled.is_empty() {
+                self.contact.check(consumer.cluster(), &self.warnings).await;
+            } else {
+                self.contact = Contact::default();
+                self.warnings.set_input_problem(InputProblem::Unreadable, None);
+            }
+
+            let mut records = Vec::with_capacity(polled.len());
+            for chunk in polled
+                .chunk_by(|record, next| record.partition == next.partition && record.topic == next.topic)
+            {
+                let Some((last, others)) = chunk.split_last() else { continue };
+                let name = TopicPartition { topic: last.topic.clone(), partition: last.partition };
+                let Some(mirrored) = self.partitions.get_mut(&name) else { continue };
+
+                // The check fails if the source topic was recreated. `report_gap` reports records that the reset policy
+                // has skipped.
+                mirrored.check(&name.topic, TopicIdentity::of(consumer.cluster(), &name.topic))?;
+                if self.has_reset_policy {
+                    mirrored.report_gap(consumer, &name, chunk[0].offset.0, &self.warnings).await;
+                }
+
+                records.extend(others.iter().map(|record| mirrored.copy(record)));
+
+                // A negative leader epoch is unknown.
+                mirrored.last_record =
+                    Some((last.offset.0, last.leader_epoch.0)).filter(|(_, epoch)| *epoch >= 0);
+                // The worker stores only a poll's last offset of each partition.
+                records.push(SourceRecord {
+                    source_offset: Some(mirrored.advance(last.offset.0 + 1)),
+                    ..mirrored.copy(last)
+                });
+            }
+            Ok(records)
+        })
     }
 }
 
@@ -329,163 +506,12 @@ impl Contact {
 
 #[async_trait]
 impl SourceTask for MirrorTask {
-    /// Assigns the partitions to a consumer without a group, and moves each to its stored offset after checking that
-    /// the source is still the same log.
     async fn start(&mut self, context: SourceTaskContext, config: &Config) -> Result<()> {
-        let (policy, names) = (Policy::of(config)?, assigned(config)?);
-        let mut options =
-            client::Secured::from(ConsumerOptions::new("").auto_offset_reset(AutoOffsetReset::None));
-        options.set("allow.auto.create.topics", "false")?;
-        apply(config, &["source.cluster.", "source.consumer."], |name, value| options.set(name, value))?;
-        options.group.group_id = None;
-
-        // Without a reset policy the task is strict: it fails instead of continuing after the source has lost records.
-        let is_strict = options.auto_offset_reset == AutoOffsetReset::None;
-
-        let mut consumer = options.build().await?;
-        consumer.assign(names.clone())?;
-        let starts = consumer.beginning_offsets(&names).await?;
-
-        for name in names {
-            let fields = [
-                (CLUSTER, config.string("source.cluster.alias").into()),
-                (PARTITION, name.partition.0.into()),
-                (TOPIC, (*name.topic).into()),
-            ];
-            let source_partition =
-                Arc::new(OffsetMap::from_iter(fields.map(|(name, value)| (name.to_owned(), value))));
-            let stored = context.offset(&source_partition).unwrap_or_default();
-            let next = stored.get(OFFSET).and_then(|last| last.as_i64()?.checked_add(1));
-            let stored_identity = stored.get(TOPIC_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
-            let identity = TopicIdentity::fetch(consumer.cluster(), &name.topic).await?;
-
-            // An offset without a topic id does not cover the marker that ends the last copied transaction.
-            let start = starts.get(&name).filter(|_| stored_identity.is_none());
-            match next {
-                Some(next) if let Some(start) = start => {
-                    consumer.seek(&name, consumer_position::resume_at(&name, next, start.0).into())?
-                }
-                Some(next) => consumer.seek(&name, next.into())?,
-                None if is_strict => consumer.seek_to_beginning(std::slice::from_ref(&name))?,
-                None => {}
-            }
-
-            // From here on, `next` is `None` for an offset without a topic id, such as one that a user has set. The
-            // task did not store that offset, so it proves nothing about earlier copies.
-            let next = next.filter(|_| stored_identity.is_some());
-            let copy_identity = stored.get(COPY_ID).and_then(|id| id.as_str().map(TopicIdentity::from));
-            let number = |field: &str| stored.get(field)?.as_i64();
-            let epoch = number(RECORD_EPOCH).and_then(|epoch| epoch.try_into().ok());
-            // A user may have lowered the offset, and kept the other fields.
-            let last_record = number(RECORD_OFFSET).filter(|at| Some(*at) < next).zip(epoch);
-            let mirrored = Mirrored {
-                last_record,
-                copy_identity,
-                is_copy_truncated: stored.contains_key(COPY_TRUNCATED),
-                copy: policy.copy(&name.topic).into(),
-                source_partition,
-                identity,
-                next,
-            };
-
-            // The check fails if the source topic's id is not the stored one.
-            mirrored.check(&name.topic, stored_identity)?;
-
-            // The source may have replaced the last copied record while no task ran.
-            if let Some(last) = last_record
-                && let Some(end) = divergence(consumer.cluster(), &name, last).await?
-            {
-                let problem = format!(
-                    "the source {name} was truncated or restored, and has other records from offset {end} on"
-                );
-                if is_strict {
-                    return Err(Error::fatal(format!(
-                        "{problem}. To copy them, stop the connector and set its offset to {}",
-                        end - 1
-                    )));
-                }
-                config.warnings().warn(&format!("the copy of {name}"), problem);
-                consumer.seek(&name, end.into())?;
-            }
-            self.partitions.insert(name, mirrored);
-        }
-
-        self.warnings = config.warnings().clone();
-        self.has_reset_policy = !is_strict;
-
-        // The offset syncs tell the checkpoint connector which offset each record has in the copy. A preview copies
-        // nothing, so it writes none.
-        if config.boolean("emit.offset-syncs.enabled") && !context.is_preview() {
-            self.start_syncs(config).await?;
-        }
-
-        self.context = context;
-        self.consumer = Some(consumer);
-        self.poll_timeout = config.millis("consumer.poll.timeout.ms");
-        Ok(())
+        self.assign_and_seek(context, config).await
     }
 
-    /// Copies the next records. Once every `SYNC_INTERVAL`, it writes the offset syncs and stores the positions
-    /// instead.
     async fn poll(&mut self) -> Result<Vec<SourceRecord>> {
-        self.check_copies()?;
-        // A copy that has lost records is marked in its source offset. The worker drops the offsets of a poll that
-        // fails. So this poll only stores the mark, and the next poll fails in `check_copies`.
-        if self.mark_truncated_copies() {
-            return Ok(Vec::new());
-        }
-
-        if self.synced_at.is_none_or(|time| time.elapsed() >= SYNC_INTERVAL) {
-            self.write_syncs().await?;
-            self.advance_positions().await?;
-            self.synced_at = Some(Instant::now());
-            return Ok(Vec::new());
-        }
-
-        let consumer = self.consumer.as_mut().ok_or_else(|| Error::fatal("the task was not started"))?;
-        let polled = consumer.poll(self.poll_timeout).await.map_err(|error| match error.code() {
-            Some(client::ErrorCode::OFFSET_OUT_OF_RANGE) => Error::fatal(format!(
-                "{error}. The source has deleted records that were not copied, or was truncated. To continue without them, set \
-                 source.consumer.auto.offset.reset=earliest"
-            )),
-            _ => error.into(),
-        })?;
-
-        // An empty poll may also mean that the source cannot be reached, which `contact` finds out and reports.
-        if polled.is_empty() {
-            self.contact.check(consumer.cluster(), &self.warnings).await;
-        } else {
-            self.contact = Contact::default();
-            self.warnings.set_input_problem(InputProblem::Unreadable, None);
-        }
-
-        let mut records = Vec::with_capacity(polled.len());
-        for chunk in
-            polled.chunk_by(|record, next| record.partition == next.partition && record.topic == next.topic)
-        {
-            let Some((last, others)) = chunk.split_last() else { continue };
-            let name = TopicPartition { topic: last.topic.clone(), partition: last.partition };
-            let Some(mirrored) = self.partitions.get_mut(&name) else { continue };
-
-            // The check fails if the source topic was recreated. `report_gap` reports records that the reset policy
-            // has skipped.
-            mirrored.check(&name.topic, TopicIdentity::of(consumer.cluster(), &name.topic))?;
-            if self.has_reset_policy {
-                mirrored.report_gap(consumer, &name, chunk[0].offset.0, &self.warnings).await;
-            }
-
-            records.extend(others.iter().map(|record| mirrored.copy(record)));
-
-            // A negative leader epoch is unknown.
-            mirrored.last_record =
-                Some((last.offset.0, last.leader_epoch.0)).filter(|(_, epoch)| *epoch >= 0);
-            // The worker stores only a poll's last offset of each partition.
-            records.push(SourceRecord {
-                source_offset: Some(mirrored.advance(last.offset.0 + 1)),
-                ..mirrored.copy(last)
-            });
-        }
-        Ok(records)
+        self.copy_next().await
     }
 
     fn delivery_listener(&self) -> Option<Arc<dyn DeliveryListener>> {

@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
+use crate::common::boxed_future::BoxFuture;
 use crate::common::tls::{self, Socket};
 
 /// Packet types, with the flags that they must have.
@@ -160,17 +161,21 @@ impl Session {
     }
 
     /// Opens a session at the first broker that responds.
-    async fn open_as(config: &Config, role: Role<'_>) -> Result<Self> {
-        let mut failure = malformed();
-        for (host, port, is_tls) in servers(config)? {
-            let connect = Box::pin(Self::connect(config, (&host, port), is_tls, role));
-            let limit = Duration::from_secs(config.size("mqtt.connect.timeout.seconds") as u64);
-            match timeout(limit, connect).await.unwrap_or_else(|_| Err(Error::retriable("timed out"))) {
-                Ok(session) => return Ok(session),
-                Err(error) => failure = error.within(format!("cannot open a session at {host}:{port}")),
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn open_as<'a>(config: &'a Config, role: Role<'a>) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(async move {
+            let mut failure = malformed();
+            for (host, port, is_tls) in servers(config)? {
+                let connect = Box::pin(Self::connect(config, (&host, port), is_tls, role));
+                let limit = Duration::from_secs(config.size("mqtt.connect.timeout.seconds") as u64);
+                match timeout(limit, connect).await.unwrap_or_else(|_| Err(Error::retriable("timed out"))) {
+                    Ok(session) => return Ok(session),
+                    Err(error) => failure = error.within(format!("cannot open a session at {host}:{port}")),
+                }
             }
-        }
-        Err(failure)
+            Err(failure)
+        })
     }
 
     /// Connects to one broker and logs in. A subscriber and a preview also subscribe. A probe only finds out whether

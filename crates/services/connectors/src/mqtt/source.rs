@@ -13,6 +13,7 @@ use connect::{
 use super::config::CONNECTION;
 use super::protocol;
 use super::protocol::{Message, Session};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::config_keys::{joined, key};
 
 const KEYS: &[ConfigKey] = joined!(SUBSCRIPTION, CONNECTION);
@@ -123,26 +124,30 @@ fn matches(filter: &str, topic: &str) -> bool {
 
 /// Returns the client id for a connector without `mqtt.client.id`. Before 1.0 the default had no cluster id. A
 /// connector of that time keeps its id, because its session may have queued messages.
-async fn default_client_id(
-    config: &Config,
-    context: &SourceTaskContext,
-    stored: Option<&OffsetMap>,
-) -> Result<String> {
-    let short = format!("ottla-{}", config.originals().get("name").map_or("", String::as_str));
-    let long = format!("{short}-{}", context.cluster_id());
-    let may_have_session = config.created_by() == Release::V1_0
-        && !context.is_preview()
-        && !config.boolean("mqtt.clean.session.enabled");
+///
+/// Boxed to compile faster: see [`BoxFuture`].
+fn default_client_id<'a>(
+    config: &'a Config,
+    context: &'a SourceTaskContext,
+    stored: Option<&'a OffsetMap>,
+) -> BoxFuture<'a, Result<String>> {
+    Box::pin(async move {
+        let short = format!("ottla-{}", config.originals().get("name").map_or("", String::as_str));
+        let long = format!("{short}-{}", context.cluster_id());
+        let may_have_session = config.created_by() == Release::V1_0
+            && !context.is_preview()
+            && !config.boolean("mqtt.clean.session.enabled");
 
-    let is_short = match stored {
-        Some(offset) => offset.get(CLIENT_ID).is_none_or(|id| *id == short),
-        None => {
-            may_have_session
-                && !Session::exists(config, &long).await?
-                && Session::exists(config, &short).await?
-        }
-    };
-    Ok(if is_short { short } else { long })
+        let is_short = match stored {
+            Some(offset) => offset.get(CLIENT_ID).is_none_or(|id| *id == short),
+            None => {
+                may_have_session
+                    && !Session::exists(config, &long).await?
+                    && Session::exists(config, &short).await?
+            }
+        };
+        Ok(if is_short { short } else { long })
+    })
 }
 
 impl MqttTask {

@@ -21,6 +21,7 @@ use super::snapshot::{Snapshot, captured_tables, declare};
 use super::stored_history::StoredHistory;
 use super::stream::Stream;
 use super::{config, position, repairs, server_check};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::cdc::added_tables::ListChange;
 use crate::common::cdc::config::SnapshotMode;
 use crate::common::cdc::offsets::{check_offsets, is_unfinished};
@@ -98,119 +99,135 @@ enum Phase {
 
 impl Running {
     /// Connects, and returns the phase to continue in: the stream if the position can be resumed, or else a snapshot.
-    async fn connect(&mut self) -> Result<Phase> {
-        let (settings, context) = (self.settings.clone(), self.context.clone());
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn connect(&mut self) -> BoxFuture<'_, Result<Phase>> {
+        Box::pin(async move {
+            let (settings, context) = (self.settings.clone(), self.context.clone());
 
-        // `resume` is the stored position, which exists only after the snapshot. So a connector that only takes a
-        // snapshot has nothing left to do.
-        if self.resume.is_some() && (settings.snapshot == SnapshotMode::InitialOnly || context.is_preview()) {
-            return Ok(Phase::Finished);
-        }
-
-        let mut connection = Connection::open(&settings).await?;
-        let server = position::check_server(&mut connection).await?;
-
-        // With `ottla.table.topics`, `declare` has the worker prepare each table's topic.
-        if settings.selection.has_table_topics {
-            for table in captured_tables(&mut connection, &settings).await? {
-                declare(&mut connection, &table.database, &table.name, &settings, &context).await?;
+            // `resume` is the stored position, which exists only after the snapshot. So a connector that only takes a
+            // snapshot has nothing left to do.
+            if self.resume.is_some()
+                && (settings.snapshot == SnapshotMode::InitialOnly || context.is_preview())
+            {
+                return Ok(Phase::Finished);
             }
-        }
 
-        if let Some(position) = &self.resume {
-            match Box::pin(resume(position, &mut connection, &server, &settings)).await? {
-                Resumption::At(mut position) => {
-                    // If the binlog has no column names, the definitions that the position lacks are added from the
-                    // catalog.
-                    if !server.logs_column_names {
-                        position.complete_history(&settings).await?;
+            let mut connection = Connection::open(&settings).await?;
+            let server = position::check_server(&mut connection).await?;
+
+            // With `ottla.table.topics`, `declare` has the worker prepare each table's topic.
+            if settings.selection.has_table_topics {
+                for table in captured_tables(&mut connection, &settings).await? {
+                    declare(&mut connection, &table.database, &table.name, &settings, &context).await?;
+                }
+            }
+
+            if let Some(position) = &self.resume {
+                match Box::pin(resume(position, &mut connection, &server, &settings)).await? {
+                    Resumption::At(mut position) => {
+                        // If the binlog has no column names, the definitions that the position lacks are added from the
+                        // catalog.
+                        if !server.logs_column_names {
+                            position.complete_history(&settings).await?;
+                        }
+                        return Ok(Phase::Stream(Box::new(
+                            Stream::start(connection, position, settings, context).await?,
+                        )));
                     }
-                    return Ok(Phase::Stream(Box::new(
-                        Stream::start(connection, position, settings, context).await?,
-                    )));
-                }
 
-                // A gap means that changes since the stored position are gone. If that is tolerated, a new snapshot
-                // follows.
-                Resumption::Gap(reason) if settings.tolerates_gap => settings.selection.report_gap(reason),
-                Resumption::Gap(reason) => {
-                    return Err(Error::fatal(format!(
-                        "{reason}. To take a new snapshot, set snapshot.mode=when_needed or reset the connector's offsets"
-                    )).needing_reset());
+                    // A gap means that changes since the stored position are gone. If that is tolerated, a new snapshot
+                    // follows.
+                    Resumption::Gap(reason) if settings.tolerates_gap => {
+                        settings.selection.report_gap(reason)
+                    }
+                    Resumption::Gap(reason) => {
+                        return Err(Error::fatal(format!(
+                            "{reason}. To take a new snapshot, set snapshot.mode=when_needed or reset the connector's offsets"
+                        )).needing_reset());
+                    }
                 }
+                self.resume = None;
             }
-            self.resume = None;
-        }
 
-        if !context.is_preview() && settings.selection.watch.lock().is_active() {
-            // The table watch tracks the topics that differ from their tables. The catalog is observed before the
-            // snapshot, so that a change during the snapshot is noticed. `expect_snapshot` drops the divergences that
-            // sending all rows will end.
-            repairs::observe(&mut connection, &settings, &context).await?;
-            settings.selection.watch.lock().expect_snapshot();
-        }
-        Ok(Phase::Snapshot(Box::new(Snapshot::begin(connection, server, settings, context).await?)))
+            if !context.is_preview() && settings.selection.watch.lock().is_active() {
+                // The table watch tracks the topics that differ from their tables. The catalog is observed before the
+                // snapshot, so that a change during the snapshot is noticed. `expect_snapshot` drops the divergences
+                // that sending all rows will end.
+                repairs::observe(&mut connection, &settings, &context).await?;
+                settings.selection.watch.lock().expect_snapshot();
+            }
+            Ok(Phase::Snapshot(Box::new(Snapshot::begin(connection, server, settings, context).await?)))
+        })
     }
 
     /// Warns about the tables that the lists have gained, if the task has started without a snapshot.
-    async fn report_added_tables(&mut self) -> Result<()> {
-        if let Some(change) = &self.list_change
-            && matches!(self.phase, Phase::Stream(_))
-            && self.settings.snapshot != SnapshotMode::Never
-        {
-            let mut connection = Connection::open(&self.settings).await?;
-            for table in captured_tables(&mut connection, &self.settings).await? {
-                change.report(&self.settings.selection, &table.database, &table.name);
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn report_added_tables(&mut self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if let Some(change) = &self.list_change
+                && matches!(self.phase, Phase::Stream(_))
+                && self.settings.snapshot != SnapshotMode::Never
+            {
+                let mut connection = Connection::open(&self.settings).await?;
+                for table in captured_tables(&mut connection, &self.settings).await? {
+                    change.report(&self.settings.selection, &table.database, &table.name);
+                }
+                connection.close().await;
             }
-            connection.close().await;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Takes one step in the current phase, and returns its records.
-    async fn next(&mut self) -> Result<Vec<SourceRecord>> {
-        match &mut self.phase {
-            Phase::Disconnected => self.phase = self.connect().await?,
-            Phase::Finished => tokio::time::sleep(Duration::from_secs(1)).await,
-            Phase::Snapshot(snapshot) => {
-                // This check notices a table's topic that is deleted during the snapshot.
-                self.settings.selection.check_topics(&self.context);
-                let records = snapshot.next().await?;
-                if let Some(position) = snapshot.finished_at() {
-                    self.resume = Some(position);
-                    self.phase = Phase::Disconnected;
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn next(&mut self) -> BoxFuture<'_, Result<Vec<SourceRecord>>> {
+        Box::pin(async move {
+            match &mut self.phase {
+                Phase::Disconnected => self.phase = self.connect().await?,
+                Phase::Finished => tokio::time::sleep(Duration::from_secs(1)).await,
+                Phase::Snapshot(snapshot) => {
+                    // This check notices a table's topic that is deleted during the snapshot.
+                    self.settings.selection.check_topics(&self.context);
+                    let records = snapshot.next().await?;
+                    if let Some(position) = snapshot.finished_at() {
+                        self.resume = Some(position);
+                        self.phase = Phase::Disconnected;
+                    }
+                    return Ok(records);
                 }
-                return Ok(records);
-            }
 
-            // Changed include or exclude lists are stored once streaming begins, in a poll of their own.
-            Phase::Stream(_) if let Some(change) = self.list_change.take() => change.store(&self.context),
+                // Changed include or exclude lists are stored once streaming begins, in a poll of their own.
+                Phase::Stream(_) if let Some(change) = self.list_change.take() => change.store(&self.context),
 
-            // After the start and after DDL, `check_tables` reports the entries of the include list that match no
-            // table. That only informs the user, so an error does not fail the task.
-            Phase::Stream(stream)
-                if stream.may_have_other_tables
-                    && self.tables_checked_at.elapsed() >= TABLE_CHECK_INTERVAL =>
-            {
-                self.tables_checked_at = Instant::now();
-                match Box::pin(check_tables(&self.settings)).await {
-                    Ok(()) => stream.may_have_other_tables = false,
-                    Err(error) => tracing::debug!(%error, "cannot list the tables"),
+                // After the start and after DDL, `check_tables` reports the entries of the include list that match no
+                // table. That only informs the user, so an error does not fail the task.
+                Phase::Stream(stream)
+                    if stream.may_have_other_tables
+                        && self.tables_checked_at.elapsed() >= TABLE_CHECK_INTERVAL =>
+                {
+                    self.tables_checked_at = Instant::now();
+                    match Box::pin(check_tables(&self.settings)).await {
+                        Ok(()) => stream.may_have_other_tables = false,
+                        Err(error) => tracing::debug!(%error, "cannot list the tables"),
+                    }
+                }
+                Phase::Stream(stream) => {
+                    let records = stream.next().await?;
+                    self.resume = Some(stream.committed().clone());
+
+                    // The table watch, which tracks the topics that differ from their tables, stores its state only
+                    // between transactions.
+                    if stream.is_between_transactions() {
+                        self.settings.selection.watch.lock().save(&self.context);
+                    }
+                    return Ok(records);
                 }
             }
-            Phase::Stream(stream) => {
-                let records = stream.next().await?;
-                self.resume = Some(stream.committed().clone());
-
-                // The table watch, which tracks the topics that differ from their tables, stores its state only
-                // between transactions.
-                if stream.is_between_transactions() {
-                    self.settings.selection.watch.lock().save(&self.context);
-                }
-                return Ok(records);
-            }
-        }
-        Ok(Vec::new())
+            Ok(Vec::new())
+        })
     }
 }
 

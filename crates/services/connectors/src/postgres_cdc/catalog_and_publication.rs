@@ -11,6 +11,7 @@ use super::columns::SqlType;
 use super::config::Settings;
 use super::pgoutput::Relation;
 use super::table::{ColumnDescription, Table};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::cdc::config::SnapshotMode;
 use crate::common::cdc::include_exclude::SNAPSHOT_ADVICE;
 use crate::common::cdc::table_watch::{Resnapshot, TableName, also};
@@ -52,26 +53,29 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) async fn open(settings: &Arc<Settings>, context: SourceTaskContext) -> Result<Self> {
-        let client = open_postgres(&settings.address, &settings.login).await?;
-        let session = "SET DateStyle='ISO, YMD'; SET IntervalStyle='iso_8601'; SET bytea_output='hex'; SET extra_float_digits=1; \
-                       SET TimeZone='UTC'; SET lc_monetary='C'";
-        client.batch_execute(session).await.map_err(|error| postgres_failed("open a session", &error))?;
-        if settings.selection.has_table_topics {
-            // With row security off, a read that a policy would filter fails instead of missing rows.
-            let set = client.batch_execute("SET row_security = off").await;
-            set.map_err(|error| postgres_failed("open a session", &error))?;
-        }
-        let database = settings.address.database.as_str().into();
-        Ok(Self {
-            client,
-            settings: settings.clone(),
-            database,
-            context,
-            types: HashMap::new(),
-            column_names: HashMap::new(),
-            reported: HashSet::new(),
-            with_generated_columns: HashSet::new(),
+    /// Boxed to compile faster: see [`BoxFuture`].
+    pub(super) fn open(settings: &Arc<Settings>, context: SourceTaskContext) -> BoxFuture<'_, Result<Self>> {
+        Box::pin(async move {
+            let client = open_postgres(&settings.address, &settings.login).await?;
+            let session = "SET DateStyle='ISO, YMD'; SET IntervalStyle='iso_8601'; SET bytea_output='hex'; SET extra_float_digits=1; \
+                           SET TimeZone='UTC'; SET lc_monetary='C'";
+            client.batch_execute(session).await.map_err(|error| postgres_failed("open a session", &error))?;
+            if settings.selection.has_table_topics {
+                // With row security off, a read that a policy would filter fails instead of missing rows.
+                let set = client.batch_execute("SET row_security = off").await;
+                set.map_err(|error| postgres_failed("open a session", &error))?;
+            }
+            let database = settings.address.database.as_str().into();
+            Ok(Self {
+                client,
+                settings: settings.clone(),
+                database,
+                context,
+                types: HashMap::new(),
+                column_names: HashMap::new(),
+                reported: HashSet::new(),
+                with_generated_columns: HashSet::new(),
+            })
         })
     }
 

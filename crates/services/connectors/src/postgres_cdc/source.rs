@@ -15,6 +15,7 @@ use super::snapshot::Snapshot;
 use super::stream::Stream;
 use super::wal_identity::WalIdentity;
 use super::{config, repairs, server_check, slot_claim, stream};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::cdc::added_tables::ListChange;
 use crate::common::cdc::config::SnapshotMode;
 use crate::common::cdc::offsets::{SERVER, check_offsets, is_unfinished};
@@ -98,78 +99,89 @@ fn partition(settings: &Settings) -> OffsetMap {
 impl CaptureTask {
     /// Connects, prepares the publication and the slot, and returns the phase to continue in. `is_start` is false for
     /// a reconnect.
-    async fn connect(&mut self, settings: &Arc<Settings>, is_start: bool) -> Result<Phase> {
-        let mut session = Session::open(settings, self.context.clone()).await?;
-        if self.context.is_preview() {
-            // A preview creates neither a slot nor a publication.
-            return Ok(Phase::Snapshot(Box::new(
-                Snapshot::begin(session, None, partition(settings), None).await?,
-            )));
-        }
-        if settings.snapshot == SnapshotMode::InitialOnly && self.resume.is_some() {
-            return Ok(Phase::Finished);
-        }
-
-        // The slot is claimed for as long as the session lasts, so that no other connector shares it. The argument of
-        // `publish` says that the stream continues without a snapshot. `remember_columns` notes the current columns,
-        // so that the first change after an ALTER TABLE reveals a new one. `declare` has the worker prepare the
-        // tables' topics.
-        slot_claim::claim(&session, self.resume.is_some()).await?;
-        session
-            .publish(self.resume.is_some() && !(is_start && settings.snapshot == SnapshotMode::Always))
-            .await?;
-        let tables = session.tables().await?;
-        session.remember_columns(&tables).await?;
-        session.declare(&tables).await?;
-        // The catalog is observed before the snapshot, so that a change during the snapshot is noticed.
-        repairs::observe(&mut session).await?;
-
-        let slot = stream::Slot::open(settings, &mut session, self.resume.as_ref()).await?;
-        self.identity = slot.identity.clone();
-
-        // `stored` is the position that will be confirmed to the slot. It is forgotten if this slot does not continue
-        // it.
-        if !slot.resumes {
-            self.stored = 0;
-        }
-
-        // This first check records which entries of the include list have a table, so that a later check notices one
-        // that is gone.
-        let names = Vec::from_iter(tables.iter().map(|(_, schema, name)| format!("{schema}.{name}")));
-        if session.chooses_tables() {
-            settings.selection.check_entries(&names);
-        }
-
-        // With `snapshot.mode=always`, every start begins anew, so a slot that does not continue the offset is no loss
-        // to report.
-        let has_streamed = self.resume.as_ref().and_then(position_of).is_some();
-        if has_streamed && !slot.resumes && settings.snapshot != SnapshotMode::Always {
-            settings
-                .selection
-                .report_gap(format_args!("the slot {} does not continue the stored offset", settings.slot));
-        }
-
-        let needs_snapshot = match settings.snapshot {
-            SnapshotMode::Never => false,
-            SnapshotMode::Always if is_start => true,
-            _ => !slot.resumes,
-        };
-        if !needs_snapshot {
-            // Without a snapshot, a table that changed lists have added lacks its earlier rows, which is reported.
-            if let Some(change) = &self.list_change
-                && settings.snapshot != SnapshotMode::Never
-            {
-                for (_, schema, name) in &tables {
-                    change.report(&settings.selection, schema, name);
-                }
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn connect<'a>(
+        &'a mut self,
+        settings: &'a Arc<Settings>,
+        is_start: bool,
+    ) -> BoxFuture<'a, Result<Phase>> {
+        Box::pin(async move {
+            let mut session = Session::open(settings, self.context.clone()).await?;
+            if self.context.is_preview() {
+                // A preview creates neither a slot nor a publication.
+                return Ok(Phase::Snapshot(Box::new(
+                    Snapshot::begin(session, None, partition(settings), None).await?,
+                )));
             }
-            return self.stream(session, slot, partition(settings)).await;
-        }
+            if settings.snapshot == SnapshotMode::InitialOnly && self.resume.is_some() {
+                return Ok(Phase::Finished);
+            }
 
-        // `expect_snapshot` tells the table watch to drop the divergences that sending all rows will end.
-        self.resume = None;
-        settings.selection.watch.lock().expect_snapshot();
-        Ok(Phase::Snapshot(Box::new(Snapshot::begin(session, Some(slot), partition(settings), None).await?)))
+            // The slot is claimed for as long as the session lasts, so that no other connector shares it. The argument
+            // of `publish` says that the stream continues without a snapshot. `remember_columns` notes the current
+            // columns, so that the first change after an ALTER TABLE reveals a new one. `declare` has the worker
+            // prepare the tables' topics.
+            slot_claim::claim(&session, self.resume.is_some()).await?;
+            session
+                .publish(self.resume.is_some() && !(is_start && settings.snapshot == SnapshotMode::Always))
+                .await?;
+            let tables = session.tables().await?;
+            session.remember_columns(&tables).await?;
+            session.declare(&tables).await?;
+            // The catalog is observed before the snapshot, so that a change during the snapshot is noticed.
+            repairs::observe(&mut session).await?;
+
+            let slot = stream::Slot::open(settings, &mut session, self.resume.as_ref()).await?;
+            self.identity = slot.identity.clone();
+
+            // `stored` is the position that will be confirmed to the slot. It is forgotten if this slot does not
+            // continue it.
+            if !slot.resumes {
+                self.stored = 0;
+            }
+
+            // This first check records which entries of the include list have a table, so that a later check notices
+            // one that is gone.
+            let names = Vec::from_iter(tables.iter().map(|(_, schema, name)| format!("{schema}.{name}")));
+            if session.chooses_tables() {
+                settings.selection.check_entries(&names);
+            }
+
+            // With `snapshot.mode=always`, every start begins anew, so a slot that does not continue the offset is no
+            // loss to report.
+            let has_streamed = self.resume.as_ref().and_then(position_of).is_some();
+            if has_streamed && !slot.resumes && settings.snapshot != SnapshotMode::Always {
+                settings.selection.report_gap(format_args!(
+                    "the slot {} does not continue the stored offset",
+                    settings.slot
+                ));
+            }
+
+            let needs_snapshot = match settings.snapshot {
+                SnapshotMode::Never => false,
+                SnapshotMode::Always if is_start => true,
+                _ => !slot.resumes,
+            };
+            if !needs_snapshot {
+                // Without a snapshot, a table that changed lists have added lacks its earlier rows, which is reported.
+                if let Some(change) = &self.list_change
+                    && settings.snapshot != SnapshotMode::Never
+                {
+                    for (_, schema, name) in &tables {
+                        change.report(&settings.selection, schema, name);
+                    }
+                }
+                return self.stream(session, slot, partition(settings)).await;
+            }
+
+            // `expect_snapshot` tells the table watch to drop the divergences that sending all rows will end.
+            self.resume = None;
+            settings.selection.watch.lock().expect_snapshot();
+            Ok(Phase::Snapshot(Box::new(
+                Snapshot::begin(session, Some(slot), partition(settings), None).await?,
+            )))
+        })
     }
 
     async fn stream(&mut self, session: Session, slot: stream::Slot, partition: OffsetMap) -> Result<Phase> {
@@ -179,57 +191,61 @@ impl CaptureTask {
     }
 
     /// Takes one step in the current phase, and returns its records. `false` tells `connect` that this is a reconnect.
-    async fn next(&mut self, settings: &Arc<Settings>) -> Result<Vec<SourceRecord>> {
-        match &mut self.phase {
-            Phase::Disconnected => self.phase = self.connect(settings, false).await?,
-            Phase::Finished => tokio::time::sleep(std::time::Duration::from_secs(1)).await,
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    fn next<'a>(&'a mut self, settings: &'a Arc<Settings>) -> BoxFuture<'a, Result<Vec<SourceRecord>>> {
+        Box::pin(async move {
+            match &mut self.phase {
+                Phase::Disconnected => self.phase = self.connect(settings, false).await?,
+                Phase::Finished => tokio::time::sleep(std::time::Duration::from_secs(1)).await,
 
-            // Changed include or exclude lists are stored once streaming begins, in a poll of their own.
-            Phase::Stream(_) if let Some(change) = self.list_change.take() => change.store(&self.context),
-            Phase::Stream(stream) => {
-                let records = stream.next().await?;
+                // Changed include or exclude lists are stored once streaming begins, in a poll of their own.
+                Phase::Stream(_) if let Some(change) = self.list_change.take() => change.store(&self.context),
+                Phase::Stream(stream) => {
+                    let records = stream.next().await?;
 
-                // An idle offset moves past WAL without records, so that the server can release it.
-                if records.is_empty()
-                    && let Some(mut offset) = stream.idle_offset()
-                {
-                    self.identity.add_to(&mut offset);
-                    self.context.advance(Arc::new(partition(settings)), offset.clone());
-                    self.resume = Some(offset);
-                }
+                    // An idle offset moves past WAL without records, so that the server can release it.
+                    if records.is_empty()
+                        && let Some(mut offset) = stream.idle_offset()
+                    {
+                        self.identity.add_to(&mut offset);
+                        self.context.advance(Arc::new(partition(settings)), offset.clone());
+                        self.resume = Some(offset);
+                    }
 
-                // The table watch, which tracks the topics that differ from their tables, stores its state only
-                // between transactions.
-                if stream.is_between_transactions() {
-                    settings.selection.watch.lock().save(&self.context);
-                }
-                return Ok(records);
-            }
-            Phase::Snapshot(snapshot) => {
-                // This check notices a table's topic that is deleted during the snapshot.
-                settings.selection.check_topics(&self.context);
-                if let Some(records) = snapshot.next().await? {
-                    self.context.progress(Some(snapshot.progress()));
+                    // The table watch, which tracks the topics that differ from their tables, stores its state only
+                    // between transactions.
+                    if stream.is_between_transactions() {
+                        settings.selection.watch.lock().save(&self.context);
+                    }
                     return Ok(records);
                 }
-
-                self.context.progress(None);
-                let Phase::Snapshot(snapshot) = std::mem::take(&mut self.phase) else {
-                    unreachable!("matched above")
-                };
-
-                // Only a preview has no slot.
-                self.phase = match snapshot.finish().await? {
-                    (session, Some(slot), _) if settings.snapshot == SnapshotMode::InitialOnly => {
-                        slot.drop(&session).await?;
-                        Phase::Finished
+                Phase::Snapshot(snapshot) => {
+                    // This check notices a table's topic that is deleted during the snapshot.
+                    settings.selection.check_topics(&self.context);
+                    if let Some(records) = snapshot.next().await? {
+                        self.context.progress(Some(snapshot.progress()));
+                        return Ok(records);
                     }
-                    (session, Some(slot), partition) => self.stream(session, slot, partition).await?,
-                    (_, None, _) => Phase::Finished,
-                };
+
+                    self.context.progress(None);
+                    let Phase::Snapshot(snapshot) = std::mem::take(&mut self.phase) else {
+                        unreachable!("matched above")
+                    };
+
+                    // Only a preview has no slot.
+                    self.phase = match snapshot.finish().await? {
+                        (session, Some(slot), _) if settings.snapshot == SnapshotMode::InitialOnly => {
+                            slot.drop(&session).await?;
+                            Phase::Finished
+                        }
+                        (session, Some(slot), partition) => self.stream(session, slot, partition).await?,
+                        (_, None, _) => Phase::Finished,
+                    };
+                }
             }
-        }
-        Ok(Vec::new())
+            Ok(Vec::new())
+        })
     }
 }
 

@@ -18,6 +18,7 @@ use super::snapshot::Snapshot;
 use super::source_info::{self, Origin};
 use super::table::{Cell, Table};
 use super::wal_identity::{WalIdentity, parse_lsn};
+use crate::common::boxed_future::BoxFuture;
 use crate::common::cdc::envelope;
 use crate::common::cdc::heartbeat::Heartbeat;
 use crate::common::cdc::signal::{COMMIT_WAIT, Request};
@@ -163,19 +164,22 @@ impl Slot {
     }
 }
 
-pub(super) async fn drop_slot(session: &Session, slot: &str) -> Result<()> {
-    // The slot stays active for a moment after its connection closes.
-    let mut tries = 0;
-    loop {
-        match session.client.execute("SELECT pg_drop_replication_slot($1)", &[&slot]).await {
-            Ok(_) => return Ok(()),
-            Err(error) if tries >= 20 => {
-                return Err(postgres_failed(&format!("drop the replication slot {slot}"), &error));
+/// Boxed to compile faster: see [`BoxFuture`].
+pub(super) fn drop_slot<'a>(session: &'a Session, slot: &'a str) -> BoxFuture<'a, Result<()>> {
+    Box::pin(async move {
+        // The slot stays active for a moment after its connection closes.
+        let mut tries = 0;
+        loop {
+            match session.client.execute("SELECT pg_drop_replication_slot($1)", &[&slot]).await {
+                Ok(_) => return Ok(()),
+                Err(error) if tries >= 20 => {
+                    return Err(postgres_failed(&format!("drop the replication slot {slot}"), &error));
+                }
+                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
             }
-            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+            tries += 1;
         }
-        tries += 1;
-    }
+    })
 }
 
 pub(super) struct Stream {

@@ -13,6 +13,7 @@ use connect::{
 use tokio::time::Instant;
 
 use super::low_ids::LowIds;
+use crate::common::boxed_future::BoxFuture;
 use crate::jdbc::database::{Database, Query, Row, Rows, TableId, column_indexes};
 use crate::jdbc::dialect::SqlFormatter;
 use crate::jdbc::types::ReadOptions;
@@ -87,98 +88,107 @@ struct OpenResultSet {
 impl Querier {
     /// Prepares the polling of a table or a query, from its stored offset if it has one. `formatter` writes names and
     /// values as SQL.
-    pub(super) async fn new(
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    pub(super) fn new<'a>(
         source: QuerySource,
-        config: &Config,
+        config: &'a Config,
         mut formatter: SqlFormatter,
-        context: &SourceTaskContext,
-        database: &mut dyn Database,
-    ) -> Result<Self> {
-        let mode = config.string("mode");
-        if limit_loses_rows(mode, config.string("query.suffix")) {
-            return Err(Error::config(LIMIT_LOSES_ROWS));
-        }
-
-        let (by_id, by_timestamp) = (mode.contains("incrementing"), mode.contains("timestamp"));
-        let timestamp_columns =
-            if by_timestamp { config.list("timestamp.column.name").to_vec() } else { Vec::new() };
-        let mut id = by_id.then(|| config.string("incrementing.column.name").to_owned());
-        let prefix = config.string("topic.prefix");
-        let mut legacy_partition = None;
-        let (base, topic, partition) = match &source {
-            QuerySource::Query(query) => (
-                query.trim_end().trim_end_matches(';').to_owned(),
-                prefix.to_owned(),
-                OffsetMap::from_iter([("query".to_owned(), "query".into())]),
-            ),
-            QuerySource::Table(table) => {
-                check_columns(
-                    table,
-                    &mut id,
-                    &timestamp_columns,
-                    config.boolean("validate.non.null"),
-                    database,
-                )
-                .await?;
-                legacy_partition =
-                    Some(OffsetMap::from_iter([("table".to_owned(), table.name.as_str().into())]));
-                let partition = [("protocol", "1".to_owned()), ("table", table.to_string())];
-                let partition = partition.map(|(name, value)| (name.to_owned(), value.into()));
-                (
-                    format!("SELECT * FROM {}", formatter.table(table)),
-                    super::tables::topic(config, table),
-                    partition.into_iter().collect(),
-                )
+        context: &'a SourceTaskContext,
+        database: &'a mut dyn Database,
+    ) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(async move {
+            let mode = config.string("mode");
+            if limit_loses_rows(mode, config.string("query.suffix")) {
+                return Err(Error::config(LIMIT_LOSES_ROWS));
             }
-        };
-        if topic.is_empty() {
-            return Err(Error::config("topic.prefix is empty: with a query it is the name of the topic"));
-        }
 
-        // Fall back to the legacy source partition, which has only the table's name and no `protocol`.
-        let stored = context.offset(&partition).or_else(|| context.offset(&legacy_partition?));
+            let (by_id, by_timestamp) = (mode.contains("incrementing"), mode.contains("timestamp"));
+            let timestamp_columns =
+                if by_timestamp { config.list("timestamp.column.name").to_vec() } else { Vec::new() };
+            let mut id = by_id.then(|| config.string("incrementing.column.name").to_owned());
+            let prefix = config.string("topic.prefix");
+            let mut legacy_partition = None;
+            let (base, topic, partition) = match &source {
+                QuerySource::Query(query) => (
+                    query.trim_end().trim_end_matches(';').to_owned(),
+                    prefix.to_owned(),
+                    OffsetMap::from_iter([("query".to_owned(), "query".into())]),
+                ),
+                QuerySource::Table(table) => {
+                    check_columns(
+                        table,
+                        &mut id,
+                        &timestamp_columns,
+                        config.boolean("validate.non.null"),
+                        database,
+                    )
+                    .await?;
+                    legacy_partition =
+                        Some(OffsetMap::from_iter([("table".to_owned(), table.name.as_str().into())]));
+                    let partition = [("protocol", "1".to_owned()), ("table", table.to_string())];
+                    let partition = partition.map(|(name, value)| (name.to_owned(), value.into()));
+                    (
+                        format!("SELECT * FROM {}", formatter.table(table)),
+                        super::tables::topic(config, table),
+                        partition.into_iter().collect(),
+                    )
+                }
+            };
+            if topic.is_empty() {
+                return Err(Error::config("topic.prefix is empty: with a query it is the name of the topic"));
+            }
 
-        // A MySQL session is in UTC if the server has no time zone tables. TIMESTAMP columns then compare in UTC, so
-        // the query's bounds must be written in UTC too.
-        if database.compares_in_utc(&base, &timestamp_columns).await? {
-            formatter.zone = crate::common::sql_datetime::Zone::default();
-        }
+            // Fall back to the legacy source partition, which has only the table's name and no `protocol`.
+            let stored = context.offset(&partition).or_else(|| context.offset(&legacy_partition?));
 
-        // The table's identity shows later whether the table was created again.
-        let identity = stored.as_ref().and_then(|offset| Some(offset.get(TABLE_ID)?.as_str()?.to_owned()));
-        let position = match stored.filter(|offset| !offset.is_empty()) {
-            Some(stored) => Position::read(&stored),
-            None => first_position(config, by_id, by_timestamp, database).await?,
-        };
+            // A MySQL session is in UTC if the server has no time zone tables. TIMESTAMP columns then compare in UTC,
+            // so the query's bounds must be written in UTC too.
+            if database.compares_in_utc(&base, &timestamp_columns).await? {
+                formatter.zone = crate::common::sql_datetime::Zone::default();
+            }
 
-        Ok(Self {
-            query: Query {
-                name: if let QuerySource::Table(table) = &source { Some(table.name.clone()) } else { None },
-                timestamp_columns: timestamp_columns.clone(),
-                reading: ReadOptions::of(config)?,
-                warnings: config.warnings().clone(),
-                batch: config.size("batch.max.rows"),
-                ..Query::default()
-            },
-            context: context.clone(),
-            base,
-            suffix: config.string("query.suffix").to_owned(),
-            topic: topic.into(),
-            id,
-            timestamp_columns,
-            formatter,
-            delay_ms: config.int("timestamp.delay.interval.ms"),
-            source_partition: Arc::new(partition),
-            identity,
-            low_ids: LowIds::default(),
-            table: match source {
-                QuerySource::Table(table) if by_id && !by_timestamp => Some(table),
-                _ => None,
-            },
-            position,
-            due: Instant::now(),
-            reading: None,
-            schema: None,
+            // The table's identity shows later whether the table was created again.
+            let identity =
+                stored.as_ref().and_then(|offset| Some(offset.get(TABLE_ID)?.as_str()?.to_owned()));
+            let position = match stored.filter(|offset| !offset.is_empty()) {
+                Some(stored) => Position::read(&stored),
+                None => first_position(config, by_id, by_timestamp, database).await?,
+            };
+
+            Ok(Self {
+                query: Query {
+                    name: if let QuerySource::Table(table) = &source {
+                        Some(table.name.clone())
+                    } else {
+                        None
+                    },
+                    timestamp_columns: timestamp_columns.clone(),
+                    reading: ReadOptions::of(config)?,
+                    warnings: config.warnings().clone(),
+                    batch: config.size("batch.max.rows"),
+                    ..Query::default()
+                },
+                context: context.clone(),
+                base,
+                suffix: config.string("query.suffix").to_owned(),
+                topic: topic.into(),
+                id,
+                timestamp_columns,
+                formatter,
+                delay_ms: config.int("timestamp.delay.interval.ms"),
+                source_partition: Arc::new(partition),
+                identity,
+                low_ids: LowIds::default(),
+                table: match source {
+                    QuerySource::Table(table) if by_id && !by_timestamp => Some(table),
+                    _ => None,
+                },
+                position,
+                due: Instant::now(),
+                reading: None,
+                schema: None,
+            })
         })
     }
 
@@ -193,87 +203,97 @@ impl Querier {
     }
 
     /// Returns the next records of the result set, or `None` at its end.
-    pub(super) async fn next(&mut self, database: &mut dyn Database) -> Result<Option<Vec<SourceRecord>>> {
-        let mut open = match self.reading.take() {
-            Some(open) => open,
-            None => self.run_query(database).await?,
-        };
-        // In timestamp mode, only the next row shows whether this is the last with its timestamp.
-        let by_timestamp_only = self.id.is_none() && !self.timestamp_columns.is_empty();
-        let (rows, ended) = loop {
-            let received = open.rows.batches.recv().await.transpose()?;
-            let ended = received.is_none();
-            let mut rows: Vec<Row> =
-                open.held.take().into_iter().chain(received.into_iter().flatten()).collect();
-            if by_timestamp_only && !ended {
-                open.held = rows.pop();
-            }
-            if ended || !rows.is_empty() {
-                break (rows, ended);
-            }
-        };
+    ///
+    /// Boxed to compile faster: see [`BoxFuture`].
+    pub(super) fn next<'a>(
+        &'a mut self,
+        database: &'a mut dyn Database,
+    ) -> BoxFuture<'a, Result<Option<Vec<SourceRecord>>>> {
+        Box::pin(async move {
+            let mut open = match self.reading.take() {
+                Some(open) => open,
+                None => self.run_query(database).await?,
+            };
+            // In timestamp mode, only the next row shows whether this is the last with its timestamp.
+            let by_timestamp_only = self.id.is_none() && !self.timestamp_columns.is_empty();
+            let (rows, ended) = loop {
+                let received = open.rows.batches.recv().await.transpose()?;
+                let ended = received.is_none();
+                let mut rows: Vec<Row> =
+                    open.held.take().into_iter().chain(received.into_iter().flatten()).collect();
+                if by_timestamp_only && !ended {
+                    open.held = rows.pop();
+                }
+                if ended || !rows.is_empty() {
+                    break (rows, ended);
+                }
+            };
 
-        if ended && rows.is_empty() {
-            if self.position == Position::default() && open.done > 0 {
-                // Bulk mode has no position. The empty offset marks the end of a pass, where a transaction can commit.
-                self.context.advance(self.source_partition.clone(), OffsetMap::new());
-            }
+            if ended && rows.is_empty() {
+                if self.position == Position::default() && open.done > 0 {
+                    // Bulk mode has no position. The empty offset marks the end of a pass, where a transaction can
+                    // commit.
+                    self.context.advance(self.source_partition.clone(), OffsetMap::new());
+                }
 
-            // If the query has returned nothing, new rows may have ids below the offset, as after `TRUNCATE … RESTART
-            // IDENTITY`. `check_ids` notices that.
-            if open.done == 0 {
-                self.check_ids(database).await?;
-            }
-            return Ok(None);
-        }
-
-        let next = open.held.as_ref().and_then(|row| row.timestamp);
-        let mut records = Vec::with_capacity(rows.len());
-        let mut rows = rows.into_iter().peekable();
-
-        // `skipped_to` is the offset after rejected rows that no record follows, which has to be stored on its own.
-        let (mut position, mut skipped_to) = (self.position, None);
-        while let Some(mut row) = rows.next() {
-            let following = rows.peek().map_or(next, |row| row.timestamp);
-            let is_last_of_timestamp = !by_timestamp_only || following != row.timestamp;
-            if is_last_of_timestamp {
-                position = self.position_after(position, &row, open.id)?;
-            }
-            let mut source_offset = position.write().filter(|_| is_last_of_timestamp);
-            // The table's identity goes only into a poll's last offset, because the worker stores only that one.
-            if let (Some(offset), Some(identity), None) = (&mut source_offset, &self.identity, rows.peek()) {
-                offset.insert(TABLE_ID.to_owned(), identity.as_str().into());
+                // If the query has returned nothing, new rows may have ids below the offset, as after `TRUNCATE …
+                // RESTART IDENTITY`. `check_ids` notices that.
+                if open.done == 0 {
+                    self.check_ids(database).await?;
+                }
+                return Ok(None);
             }
 
-            let error = row.error.take();
-            let value = SchemaAndValue::from(Struct::of(open.rows.schema.clone(), row.values)?);
-            let record = ConnectRecord::new(self.topic.clone(), value);
-            if let Some(error) = error {
-                self.context.reject(record, error.within(format!("a row for {}", self.topic)))?;
-                skipped_to = source_offset.or(skipped_to);
-            } else {
-                records.push(SourceRecord {
-                    record,
-                    source_partition: self.source_partition.clone(),
-                    source_offset,
-                });
-                skipped_to = None;
+            let next = open.held.as_ref().and_then(|row| row.timestamp);
+            let mut records = Vec::with_capacity(rows.len());
+            let mut rows = rows.into_iter().peekable();
+
+            // `skipped_to` is the offset after rejected rows that no record follows, which has to be stored on its own.
+            let (mut position, mut skipped_to) = (self.position, None);
+            while let Some(mut row) = rows.next() {
+                let following = rows.peek().map_or(next, |row| row.timestamp);
+                let is_last_of_timestamp = !by_timestamp_only || following != row.timestamp;
+                if is_last_of_timestamp {
+                    position = self.position_after(position, &row, open.id)?;
+                }
+                let mut source_offset = position.write().filter(|_| is_last_of_timestamp);
+                // The table's identity goes only into a poll's last offset, because the worker stores only that one.
+                if let (Some(offset), Some(identity), None) =
+                    (&mut source_offset, &self.identity, rows.peek())
+                {
+                    offset.insert(TABLE_ID.to_owned(), identity.as_str().into());
+                }
+
+                let error = row.error.take();
+                let value = SchemaAndValue::from(Struct::of(open.rows.schema.clone(), row.values)?);
+                let record = ConnectRecord::new(self.topic.clone(), value);
+                if let Some(error) = error {
+                    self.context.reject(record, error.within(format!("a row for {}", self.topic)))?;
+                    skipped_to = source_offset.or(skipped_to);
+                } else {
+                    records.push(SourceRecord {
+                        record,
+                        source_partition: self.source_partition.clone(),
+                        source_offset,
+                    });
+                    skipped_to = None;
+                }
             }
-        }
 
-        if let Some(offset) = skipped_to {
-            self.context.advance(self.source_partition.clone(), offset);
-        }
-        // Advance only now, when nothing can fail before the records are returned.
-        self.position = position;
+            if let Some(offset) = skipped_to {
+                self.context.advance(self.source_partition.clone(), offset);
+            }
+            // Advance only now, when nothing can fail before the records are returned.
+            self.position = position;
 
-        // `low_ids` tracks such rows below the offset, and starts over once the query returns rows.
-        self.low_ids.reset(&self.query.warnings);
-        open.done += records.len() as u64;
-        if !ended {
-            self.reading = Some(open);
-        }
-        Ok(Some(records))
+            // `low_ids` tracks such rows below the offset, and starts over once the query returns rows.
+            self.low_ids.reset(&self.query.warnings);
+            open.done += records.len() as u64;
+            if !ended {
+                self.reading = Some(open);
+            }
+            Ok(Some(records))
+        })
     }
 
     /// Notices new rows whose ids are not above the offset, as after `TRUNCATE … RESTART IDENTITY`.
