@@ -5,54 +5,35 @@ The archive holds the data directories of a node, its mirror's source, PostgreSQ
 import json
 import os
 import shutil
-import subprocess
 import sys
-from contextlib import suppress
 from pathlib import Path
 
 import boto3
-from pyiceberg.catalog.rest import RestCatalog
-from pyiceberg.exceptions import NoSuchTableError
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "connectors"))
-from harness import HOME, OTTLA, Postgres, Server, consume, http, produce, put, run, until
+import marks
+from harness import HOME, OTTLA, http, produce, put, run, until
+from systems import (
+    CATALOG,
+    MARIADB,
+    MARIADB_FILES,
+    POSTGRES,
+    PSQL,
+    SOURCE,
+    expect,
+    lake_sink,
+    lake_table,
+    start_node,
+    start_other_systems,
+    stop,
+    succeeds,
+    values,
+)
 
-# The archives have data directories of this version.
-POSTGRES = Postgres(HOME / "postgres", programs=Path("/usr/lib/postgresql/15/bin"))
-PSQL = POSTGRES.client
-MARIADB = ["mariadb", "--no-defaults", "-h127.0.0.1", "-uroot", "-e"]
-MARIADB_FILES = ["--no-defaults", "--user=root", f"--datadir={HOME}/mariadb", "--innodb-log-file-size=4M"]
-SOURCE = "127.0.0.1:9192"
-CATALOG = {
-    "uri": "http://127.0.0.1:8181", "warehouse": "s3://lake/", "prefix": "lake",
-    "s3.endpoint": "http://127.0.0.1:8333", "s3.access-key-id": "testuser", "s3.secret-access-key": "testsecret",
-}
-# The archive gets older, so nothing in it may expire.
-NO_EXPIRY = ["log.retention.ms=-1", "offsets.retention.minutes=2147483647"]
 # Later ones also record `ottla connector capture` and its copy in Iceberg.
 RELEASES_WITHOUT_CAPTURE = ("81e394ad", "7bde5034")
-
-
-def succeeds(*command):
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
-
-
-def start_node(name, port, *settings):
-    overrides = [word for setting in (*NO_EXPIRY, *settings) for word in ("--override", setting)]
-    return Server(name, [OTTLA, *overrides], port)
-
-
-def start_other_systems():
-    run("chown", "-R", "postgres", "postgres")
-    mariadb = ["mariadbd", *MARIADB_FILES, "--bind-address=127.0.0.1", "--socket=socket", "--server-id=1", "--log-bin=binlog", "--binlog-format=ROW"]
-    # SeaweedFS has sockets at fixed paths in /tmp.
-    seaweed = "mount --bind seaweed /tmp && exec weed server -dir /tmp -ip 127.0.0.1 -ip.bind 127.0.0.1 -master.volumeSizeLimitMB 64 -volume.max 100 -s3 -s3.port.iceberg 8181"
-    return [
-        POSTGRES.start(),
-        Server("mariadb", mariadb, 3306, lambda: succeeds(*MARIADB, "SELECT 1")),
-        Server("seaweed", ["unshare", "--mount", "sh", "-c", seaweed], 8181),
-        start_node("source", 9192, f"listeners=PLAINTEXT://{SOURCE},CONTROLLER://127.0.0.1:9193", "log.dirs=source", "ottla.services=none"),
-    ]
+# Later ones also record what marks.py describes.
+RELEASES_WITHOUT_MARKS = (*RELEASES_WITHOUT_CAPTURE, "e3e84b22")
 
 
 def insert(number):
@@ -64,18 +45,6 @@ def insert(number):
 def changes(prefix):
     events = [json.loads(line) for line in values(f"{prefix}.shop.items")]
     return [(event["op"], event["after"]) for event in events]
-
-
-def values(topic):
-    return [json.dumps(record["value"]) if isinstance(record["value"], dict) else str(record["value"]) for record in consume(topic)]
-
-
-def lake_table(name):
-    # Without a region, PyIceberg asks AWS for it.
-    catalog = RestCatalog("lake", **CATALOG, **{"s3.region": "us-east-1"})
-    with suppress(NoSuchTableError):
-        return catalog.load_table(name).scan().to_arrow().to_pylist()
-    return []
 
 
 def lake_rows():
@@ -106,12 +75,6 @@ def check_capture():
     change_stock("TRUNCATE stock; INSERT INTO stock VALUES (4, 40)", [(4, 40)])
 
 
-def expect(what, read, expected):
-    """Waits for the last item, and then compares all, so that a repeated one fails too."""
-    until(what, lambda: expected[-1] in read(), pause=0.5)
-    assert read() == expected, (what, read())
-
-
 def expect_changes(*expected):
     for prefix in ("postgres", "mariadb"):
         expect(f"the changes of {prefix}", lambda prefix=prefix: changes(prefix), list(expected))
@@ -121,7 +84,7 @@ def change(operation, number, column="name"):
     return operation, {"id": number, column: f"item {number}"}
 
 
-def record(archive, has_capture):
+def record(archive, has_capture, has_marks):
     POSTGRES.initialize("--encoding=UTF8", "--locale=C", "--wal-segsize=1")
     run("mariadb-install-db", *MARIADB_FILES, "--auth-root-authentication-method=normal", "--skip-test-db")
     Path("seaweed").mkdir()
@@ -143,29 +106,28 @@ def record(archive, has_capture):
     expect("the mirror", lambda: values("orders"), ["1", "2"])
     if has_capture:
         record_capture()
-    # A clean shutdown commits the sources' offsets.
-    node.process.terminate()
-    node.process.wait()
+    if has_marks:
+        marks.record()
+    # A clean shutdown commits the connectors' offsets.
+    stop(node)
 
     node = start_node("node", 8083)
+    if has_marks:
+        marks.record_after_restart()
     run(OTTLA, "topic", "create", "visits", "--partitions", 2)
     produce("visits", [(number, {"id": number}) for number in range(4)])
-    put("lake", {f"iceberg.catalog.{name}": value for name, value in CATALOG.items()} | {
-        "connector.class": "IcebergSinkConnector", "key.converter": "StringConverter", "topics": "visits",
-        "iceberg.tables": "db.visits", "iceberg.tables.auto-create-enabled": True, "iceberg.control.commit.interval-ms": 300,
-    })
+    put("lake", lake_sink("visits"))
     until("the rows of the table", lambda: lake_rows() == [0, 1, 2, 3], pause=0.2)
     committed = json.loads(http("GET", "http://127.0.0.1:8083/connectors/lake/offsets"))["offsets"]
     node.kill()
     assert not any(partition["offset"]["kafka_offset"] for partition in committed), "only the table may know the sink's offsets"
     for server in servers:
-        server.process.terminate()
-        server.process.wait()
+        stop(server)
     run("tar", "--create", "--use-compress-program=xz -9", "--sparse", "--sort=name", "--owner=0", "--group=0", "--exclude=weed.*", "--exclude=postmaster.opts",
-        "--file", archive, "ottla-data", "source", "postgres", "mariadb", "seaweed")
+        "--file", archive, "ottla-data", "source", "postgres", "mariadb", "seaweed", *(marks.FOLDERS if has_marks else ()))
 
 
-def check(archive, has_capture):
+def check(archive, has_capture, has_marks):
     run("tar", "--extract", "--file", archive)
     start_other_systems()
     insert(3)
@@ -173,15 +135,21 @@ def check(archive, has_capture):
     for client in (PSQL, MARIADB):
         run(*client, "ALTER TABLE shop.items RENAME COLUMN name TO title")
     insert(4)
+    if has_marks:
+        marks.change_while_stopped()
 
     start_node("node", 8083)
     expect_changes(change("r", 1), change("c", 2), change("c", 3), change("c", 4, "title"))
+    if has_marks:
+        marks.check()
 
     produce("visits", [(number, {"id": number}) for number in range(4, 8)])
     until("the new rows of the table", lambda: set(lake_rows()) == set(range(8)), pause=0.5)
     assert lake_rows() == list(range(8)), lake_rows()
     if has_capture:
         check_capture()
+    if has_marks:
+        marks.check_view_after_repair()
 
     expect("the mirror", lambda: values("orders"), ["1", "2", "3", "4"])
     assert not succeeds(OTTLA, "produce", "orders", "refused"), "the copy is read-only"
@@ -199,7 +167,7 @@ def main():
     run("ip", "link", "set", "lo", "up")
     run("hostname", "localhost")
     try:
-        {"record": record, "check": check}[action](archive, commit not in RELEASES_WITHOUT_CAPTURE)
+        {"record": record, "check": check}[action](archive, commit not in RELEASES_WITHOUT_CAPTURE, commit not in RELEASES_WITHOUT_MARKS)
     except BaseException:
         for log in HOME.glob("*.log"):
             print(f"--- {log.name}\n{log.read_text(errors='replace')[-1500:]}")
