@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-type Query = Callable[[str], list[list[str]]]
+Query = Callable[[str], list[list[str]]]
 
 MAJOR_VERSION = 18
 OUTPUT = Path(__file__).parent
