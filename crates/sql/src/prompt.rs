@@ -192,7 +192,16 @@ pub async fn run(arguments: Arguments, url: &str) -> bool {
         });
         let Ok((returned_editor, line)) = reading.await else { return false };
         editor = returned_editor;
-        let Some(line) = line else { return true };
+        let line = match line {
+            Ok(Some(line)) => line,
+            Ok(None) => return true,
+            Err(error) => {
+                eprintln!(
+                    "The rest of the input was not run: {error}. Save a script as UTF-8, and pass it with --file."
+                );
+                return false;
+            }
+        };
 
         match line.trim().trim_end_matches(';').to_lowercase().as_str() {
             "" => continue,

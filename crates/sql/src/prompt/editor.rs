@@ -179,19 +179,20 @@ impl Editor {
         self.0.set_helper(Some(SqlHelper(names)));
     }
 
-    /// Returns the next input, or `None` at EOF.
-    pub(super) fn line(&mut self) -> Option<String> {
+    /// Returns the next input, or `None` at EOF. Input that is not UTF-8 is an error.
+    pub(super) fn line(&mut self) -> Result<Option<String>, ReadlineError> {
         match self.0.readline("sql> ") {
             Ok(line) => {
                 let _ = self.0.add_history_entry(line.trim());
                 if let Some(file) = history() {
                     let _ = self.0.save_history(&file);
                 }
-                Some(line)
+                Ok(Some(line))
             }
             // Ctrl-C discards the current input.
-            Err(ReadlineError::Interrupted) => Some(String::new()),
-            Err(_) => None,
+            Err(ReadlineError::Interrupted) => Ok(Some(String::new())),
+            Err(ReadlineError::Eof) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 }

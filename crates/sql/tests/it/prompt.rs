@@ -52,6 +52,22 @@ impl<'a> Prompt<'a> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_piped_script_fails_at_a_line_that_is_not_utf_8() {
+    let Some(node) = Node::start().await else { return };
+    let prompt = Prompt::open(&node, &[]).await;
+    let home = tempfile::tempdir().unwrap();
+    let script = home.path().join("script.sql");
+    std::fs::write(&script, b"SELECT 'Bern';\nSELECT 'Z\xfcrich';\n").unwrap();
+
+    let mut command = Command::new(&node.program);
+    command.args(["sql", &prompt.server.address.to_string()]).env("HOME", home.path());
+    let output = command.stdin(std::fs::File::open(script).unwrap()).output().await.unwrap();
+
+    let errors = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success() && errors.contains("Save a script as UTF-8"), "{errors}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_whole_history_is_summed_up() {
     testkit::long_test!(Sql);
     let Some(node) = Node::start().await else { return };
