@@ -315,7 +315,7 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String> {
     let encoding = encoding_rs::Encoding::for_label(name.as_bytes())
         .ok_or_else(|| Error::invalid(format!("'{name}' is not an encoding")))?;
     base::text::decode_as(encoding, bytes).map_err(|error| {
-        Error::invalid(format!("{error}, or name its encoding, as in --encoding windows-1252"))
+        Error::invalid(format!("{error}, or name its encoding with --encoding, such as windows-1252 (Western), windows-1250 (Central European) or utf-16le"))
     })
 }
 

@@ -77,7 +77,7 @@ fn a_legacy_encoding_must_be_named() {
         let bytes = encoding.encode(&format!("id;name\n1;{name}")).0.into_owned();
         assert_eq!(
             values("a.csv", &bytes).unwrap_err(),
-            "line 2 is not valid UTF-8; save the file as UTF-8, or name its encoding, as in --encoding windows-1252"
+            "line 2 is not valid UTF-8; save the file as UTF-8, or name its encoding with --encoding, such as windows-1252 (Western), windows-1250 (Central European) or utf-16le"
         );
         let options = Options {
             name: "a.csv".to_owned(),
